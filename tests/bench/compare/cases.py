@@ -8,7 +8,13 @@ MEMORY = "memory"
 WRITTEN = "written"  # to a file, which is flushed later
 FLUSHED = "flushed"  # before the acknowledgement
 
+# The rights of the clients of shmbus.
+TRUSTED = "trusted"  # they run as the user of busd
+DEFINED = "defined"  # separate users, whose definitions have no role `direct`
+NO_DIRECT = "no direct access"
+
 BASELINE = "bare fdatasync"
+PRODUCTION = "shmbus, production"
 VIA_BUSD, MEMORY_VIA_BUSD = "shmbus via busd", "shmbus via busd, memory"
 
 # The workloads whose producer follows a schedule, and whose consumers can fall behind.
@@ -20,7 +26,7 @@ class Column:
     name: str
     system: str  # as the clients name it
     storage: str
-    is_direct: bool = True  # False: no client of shmbus has direct access
+    rights: str = TRUSTED
     topic_bytes: int = 0  # of each topic of the device; 0: sized for its rate
 
 
@@ -41,12 +47,22 @@ class Case:
         return f"{self.subject}: {self.language}, {self.rate or self.times}"
 
 
+def shmbus_columns(storage):
+    return (
+        Column("shmbus", "shmbus", storage),
+        Column(PRODUCTION, "shmbus", storage, DEFINED),
+        Column(VIA_BUSD, "shmbus", storage, NO_DIRECT),
+    )
+
+
 def streams(storage):
+    """In production, a topic on disk is written via busd, so that column has a memory topic."""
     return (
         Column("shmbus", "shmbus", storage),
         Column("shmbus, memory", "shmbus", MEMORY),
-        Column(VIA_BUSD, "shmbus", storage, is_direct=False),
-        Column(MEMORY_VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+        Column(PRODUCTION, "shmbus", MEMORY, DEFINED),
+        Column(VIA_BUSD, "shmbus", storage, NO_DIRECT),
+        Column(MEMORY_VIA_BUSD, "shmbus", MEMORY, NO_DIRECT),
         Column("ZeroMQ", "zeromq", MEMORY),
         Column("Redis", "redis", WRITTEN),
         Column("NATS", "nats", WRITTEN),
@@ -55,8 +71,7 @@ def streams(storage):
 
 def stores(storage):
     return (
-        Column("shmbus", "shmbus", storage),
-        Column(VIA_BUSD, "shmbus", storage, is_direct=False),
+        *shmbus_columns(storage),
         Column("Redis", "redis", storage),
         Column("NATS", "nats", storage),
     )
@@ -72,19 +87,19 @@ def without_nats(columns):
 # second, as Redis does. That of `stream` does wait, so its topic needs flush.on.ack=false.
 LATENCY, STREAM = streams(FLUSHED), streams(WRITTEN)
 DEVICE = (
-    Column("shmbus", "shmbus", MEMORY),
-    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+    *shmbus_columns(MEMORY),
     Column("shmbus, 4 MiB each", "shmbus", MEMORY, topic_bytes=4 << 20),
     Column("ZeroMQ", "zeromq", MEMORY),
     Column("Redis", "redis", MEMORY),
     Column("iceoryx", "iceoryx", MEMORY),
 )
 BUSY = tuple(column for column in LATENCY if column.name in ("shmbus", VIA_BUSD, "ZeroMQ"))
-FRAMES = (
-    Column("shmbus", "shmbus", MEMORY),
-    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+LOSSLESS = (
+    *shmbus_columns(MEMORY),
+    Column("ZeroMQ", "zeromq", MEMORY),
     Column("iceoryx", "iceoryx", MEMORY),
 )
+FRAMES = (*shmbus_columns(MEMORY), Column("iceoryx", "iceoryx", MEMORY))
 DURABLE, FILE = stores(FLUSHED), Column(BASELINE, "file", FLUSHED)
 SENDERS = (Column("shmbus", "shmbus", FLUSHED), Column("RQ", "rq", FLUSHED))
 WORKERS = (
@@ -95,8 +110,7 @@ WORKERS = (
 )
 LINES = (Column("shmbus", "node", FLUSHED),)
 CALLS = (
-    Column("shmbus", "shmbus", MEMORY),
-    Column(VIA_BUSD, "shmbus", MEMORY, is_direct=False),
+    *shmbus_columns(MEMORY),
     Column("ZeroMQ", "zeromq", MEMORY),
     Column("Redis", "redis", MEMORY),
     Column("NATS", "nats", MEMORY),
@@ -108,7 +122,7 @@ CLUSTERS = (
     Column("shmbus, not replicated", "shmbus-unreplicated", MEMORY),
     Column("NATS", "nats", MEMORY),
 )
-TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[2:])
+TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[-2:])
 
 CASES = (
     Case("device", "C", "device", 1, DEVICE, times="delay"),
@@ -119,6 +133,7 @@ CASES = (
     Case("streams", "C", "latency", 200_000, LATENCY, times="delay at 200,000/s"),
     Case("streams", "Python", "latency", 1000, without_nats(LATENCY), times="delay at 1,000/s"),
     Case("streams", "C", "spin", 1, LATENCY[:1], times="round trip, spinning"),
+    Case("lossless", "C", "lossless", 1000, LOSSLESS, rate="highest rate"),
     Case("busy", "C", "busy", 20_000, BUSY, times="delay at 20,000/s"),
     Case("frames", "C", "64k", 1, FRAMES, times="64 KiB, one subscriber"),
     Case("frames", "C", "64k", 8, FRAMES, times="64 KiB, 8 subscribers"),
@@ -149,6 +164,7 @@ CASES = (
 SUBJECTS = {
     "device": "A device",
     "streams": "Streams",
+    "lossless": "A stream without loss",
     "busy": "A producer that never sleeps",
     "frames": "Frames",
     "writes": "Durable writes",
@@ -159,17 +175,16 @@ SUBJECTS = {
 }
 DETAILED_SUBJECTS = ("busy",)  # their tables are in docs/performance-details.md
 
-# `--only main` measures these: each pattern with and without direct access, in about five minutes.
+# `--only main` measures these: the rows of README.md, large frames, and the stream without loss.
 MAIN_CASES = (
+    "device: C, delay",
     "streams: C, highest rate",
-    "streams: Python, highest rate",
     "streams: C, delay at 1,000/s",
+    "lossless: C, highest rate",
+    "frames: C, 4 MiB, one subscriber",
+    "frames: C, 4 MiB, 8 subscribers",
     "writes: C, one at a time",
-    "writes: Python, one at a time",
     "calls: C, one caller",
     "calls: C, 16 callers",
-    "calls: C, 64 callers",
-    "calls: C, a call each millisecond",
-    "calls: Python, one caller",
 )
 assert set(MAIN_CASES) <= {case.name for case in CASES}

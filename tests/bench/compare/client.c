@@ -8,6 +8,7 @@
  *     64k READERS     from the loan of a frame of 64 KiB until a reader has read it, 1000 a second
  *     4m READERS      the same for frames of 4 MiB, 50 a second
  *     stream COUNT    the rate at a consumer, whose producer writes COUNT records at a time
+ *     lossless COUNT  the rate at a subscriber for which its publisher waits; a gap is a failure
  *     write COUNT     writing COUNT records, until they are acknowledged
  *     call CALLERS    a request and its reply, with one server and CALLERS processes
  *     paced PAUSE     such calls from one process, which sleeps for PAUSE microseconds before each
@@ -15,7 +16,8 @@
  *     open KEYS       opening such a table, and reading one value
  *
  * In a cluster, ADDRESS is that of the server's broker, a comma, and that of the callers' broker.
- * If the environment has BENCH_UID, the client changes from root to that user and group.
+ * If the environment has BENCH_UID, the processes that send or call change from root to that user
+ * and group. BENCH_RECEIVER_UID does the same for those that receive or serve.
  *
  * The workload runs for SECONDS, after a warm-up of a quarter of that. The output is a JSON object
  * with "rate" (a second), and "p50" and "p99" (in microseconds), as far as they apply. The object
@@ -250,6 +252,31 @@ receive_and_count(void)
 }
 
 static void
+send_numbered(void)
+{
+    static struct stamp stamp;
+    memcpy(value, &stamp, sizeof stamp);
+    tested->send(value);
+    stamp.sequence++;
+}
+
+static void
+check_and_count_record(const void *received)
+{
+    static int64_t sequence;
+    struct stamp stamp;
+    memcpy(&stamp, received, sizeof stamp);
+    require(stamp.sequence == sequence++, "a record is missing");
+    count_record(received);
+}
+
+static void
+receive_numbered(void)
+{
+    tested->receive(check_and_count_record);
+}
+
+static void
 time_write(void)
 {
     int64_t began_ns = now_ns();
@@ -304,6 +331,20 @@ time_open(void)
 
 /* ---- the parent ---- */
 
+/* The program does this itself, because the other user may have no access to the build. */
+static void
+change_user(enum role role)
+{
+    bool is_receiver = role == ROLE_CONSUMER || role == ROLE_SUBSCRIBER || role == ROLE_SERVER;
+    const char *text = getenv(is_receiver ? "BENCH_RECEIVER_UID" : "BENCH_UID");
+    if (!text)
+        return;
+
+    uid_t id = (uid_t)strtol(text, NULL, 10);
+    require(
+        setgroups(0, NULL) == 0 && setgid(id) == 0 && setuid(id) == 0, "cannot change the user");
+}
+
 /* Starts a process that repeats `step`, and returns when it has connected. */
 static void
 spawn(enum role role, void (*step)(void))
@@ -314,6 +355,7 @@ spawn(enum role role, void (*step)(void))
     require(child >= 0, "cannot fork");
 
     if (child == 0) {
+        change_user(role); /* first, because it resets the signal */
         prctl(PR_SET_PDEATHSIG, SIGKILL);
         tested->open(role == ROLE_CALLER ? caller_address : address, role);
         if (role == ROLE_TABLE) {
@@ -407,6 +449,11 @@ run_workload(const char *name)
         spawn(ROLE_WRITER, write_untimed);
         measure(1);
         printf("{\"rate\": %.1f}\n", rate(number));
+    } else if (strcmp(name, "lossless") == 0 && tested->can_wait) {
+        spawn(ROLE_SUBSCRIBER, receive_numbered);
+        spawn(ROLE_PUBLISHER, send_numbered);
+        measure(1);
+        printf("{\"rate\": %.1f}\n", rate(number));
     } else if (strcmp(name, "write") == 0 && tested->write) {
         spawn(ROLE_WRITER, time_write);
         measure(1);
@@ -435,20 +482,6 @@ run_workload(const char *name)
     }
 }
 
-/* The program does this itself, because the other user may have no access to the build directory.
- */
-static void
-change_user(void)
-{
-    const char *text = getenv("BENCH_UID");
-    if (!text)
-        return;
-
-    uid_t id = (uid_t)strtol(text, NULL, 10);
-    require(
-        setgroups(0, NULL) == 0 && setgid(id) == 0 && setuid(id) == 0, "cannot change the user");
-}
-
 int
 main(int argc, char **argv)
 {
@@ -475,7 +508,6 @@ main(int argc, char **argv)
     require(results != MAP_FAILED, "out of memory");
     atomic_init(&results->start_ns, INT64_MAX);
 
-    change_user();
     run_workload(argv[3]);
     return 0;
 }

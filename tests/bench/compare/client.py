@@ -26,6 +26,15 @@ VALUE = bytes(100)
 STAMPED = struct.Struct("dq84x")  # a value that begins with its due time and its sequence number
 
 
+def change_user(variable):
+    """Changes to the user and group in an environment variable, if that is set. The real user
+    stays root, because a parent must still be able to end the process of the other side."""
+    if uid := int(os.environ.get(variable, 0)):
+        os.setgroups([])
+        os.setegid(uid)
+        os.seteuid(uid)
+
+
 # Each system imports its own library, so that a broken one does not affect the others.
 
 
@@ -284,10 +293,12 @@ def with_producer(produce, system):
     is_ready = multiprocessing.Event()
 
     def run():
+        change_user("BENCH_UID")
         is_ready.wait()
         produce()
 
     multiprocessing.Process(target=run, daemon=True).start()
+    change_user("BENCH_RECEIVER_UID")
     values = system.values()
     is_ready.set()
     return values
@@ -331,6 +342,7 @@ def measure_stream(system, count, seconds):
 
 
 def measure_write(system, count, seconds):
+    change_user("BENCH_UID")
     return time_each(system.writer(count), itertools.repeat(()), seconds, count)
 
 
@@ -343,7 +355,12 @@ def measure_call(system, callers, seconds):
     all_ready = multiprocessing.Barrier(callers, begin_warm_up)
     all_done = multiprocessing.Barrier(callers)
 
+    def run_server():
+        change_user("BENCH_RECEIVER_UID")
+        system.serve()
+
     def run_caller():
+        change_user("BENCH_UID")
         call = system.caller()
         call(VALUE)
         all_ready.wait()
@@ -353,7 +370,7 @@ def measure_call(system, callers, seconds):
         all_done.wait()
         results.put(result)
 
-    for target in [system.serve] + [run_caller] * callers:
+    for target in [run_server] + [run_caller] * callers:
         multiprocessing.Process(target=target, daemon=True).start()
 
     times, ends = zip(*(results.get() for _ in range(callers)))
@@ -411,11 +428,6 @@ def main():
     system, address, workload, number, seconds = sys.argv[1:]
 
     tested = SYSTEMS[system](address)
-    if uid := int(os.environ.get("BENCH_UID", 0)):  # after the imports, which may need root
-        os.setgroups([])
-        os.setgid(uid)
-        os.setuid(uid)
-
     result = WORKLOADS[workload](tested, int(number), float(seconds))
     print(json.dumps(result))
 

@@ -12,17 +12,20 @@ import itertools
 import pathlib
 import random
 import re
+import shutil
 import statistics
 import subprocess
 import tempfile
 import time
 
+from cases import DEFINED
 from processes import TIMEOUT_SECONDS, Failure, failure_of, output, process_of
 
 SECOND_NS = 10**9
 TICKS_PER_SECOND = 100
 TICK_NS = SECOND_NS // TICKS_PER_SECOND
 WARM_UP_TICKS = 100
+FIRST_UID = 62000  # in production, each process has its own user
 PAUSE_SECONDS = 1.5  # between the last message and the measurement of the idle device
 
 # A memory topic gets the size of this much of its traffic.
@@ -65,6 +68,10 @@ class Node:
     phase_ns: int  # the processes of a device do not tick at the same instant
 
     @property
+    def uid(self):
+        return FIRST_UID + self.number
+
+    @property
     def arguments(self):
         own = [topic for topic in TOPICS if topic.publisher == self.number]
         return [
@@ -97,14 +104,35 @@ def plan():
 TOPICS, NODES = plan()
 
 
-def create_full_topics(busctl, topic_bytes):
-    """Creates the memory topics, and fills them, as minutes or hours of traffic would. Each has
-    `topic_bytes` or, if that is 0, a size that follows its rate."""
-    line = "x" * 10000 + "\n"
+def size_of(topic, column):
+    return column.topic_bytes or topic.memory_bytes
+
+
+def definitions(column):
+    """Returns the sections of the topics. In production, they name the users of the processes."""
+    lines = []
     for topic in TOPICS:
-        size = topic_bytes or topic.memory_bytes
-        output(*busctl, "topic", "create", topic.name, "--memory", size)
-        output(*busctl, "produce", topic.name, text=line * (size * 3 // 2 // len(line)))
+        lines += [f"[topic {topic.name}]", f"memory.bytes = {size_of(topic, column)}"]
+        if column.rights == DEFINED:
+            readers = [f"user:{node.uid}" for node in NODES if topic in node.subscriptions]
+            lines.append(f"writers = user:{NODES[topic.publisher].uid}")
+            lines.append(f"readers = {', '.join(readers) or 'self'}")
+    return "\n".join(lines) + "\n"
+
+
+def fill_topics(socket_path, column):
+    """Fills the topics, as minutes or hours of traffic would."""
+    # A sole writer reuses only the files that it has written itself, so its user must fill them.
+    # That user may have no access to the build directory.
+    busctl = shutil.copy(shutil.which("busctl"), pathlib.Path(socket_path).parent)
+    line = "x" * 10000 + "\n"
+
+    for topic in TOPICS:
+        command = [busctl, "--socket", socket_path, "produce", topic.name]
+        if column.rights == DEFINED:
+            uid = NODES[topic.publisher].uid
+            command = ["setpriv", f"--reuid={uid}", f"--regid={uid}", "--clear-groups", *command]
+        output(*command, text=line * (size_of(topic, column) * 3 // 2 // len(line)))
 
 
 # ---- what the processes cost ----
@@ -174,14 +202,15 @@ def collect_delays(processes, log, ticks):
     return delays
 
 
-def run(command, server_pids, seconds):
+def run(command_of, server_pids, seconds):
     """Runs the device for `seconds` after a warm-up, and then lets it idle for half as long.
-    `command` is device.c up to its ADDRESS. Returns the figures of the run."""
+    command_of(node) returns device.c up to its ADDRESS. Returns the figures of the run."""
     with contextlib.ExitStack() as stack:
         log = stack.enter_context(tempfile.TemporaryFile("a+", errors="replace"))
         pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": log}
         processes = [
-            stack.enter_context(process_of([*command, *node.arguments], **pipes)) for node in NODES
+            stack.enter_context(process_of([*command_of(node), *node.arguments], **pipes))
+            for node in NODES
         ]
         for process in processes:
             if process.stdout.readline() != "ready\n":

@@ -9,32 +9,42 @@
 #include <iceoryx_binding_c/runtime.h>
 #include <iceoryx_binding_c/subscriber.h>
 #include <iceoryx_binding_c/wait_set.h>
+#include <sched.h>
 #include <stdio.h>
+#include <string.h>
 #include <unistd.h>
 
-enum { QUEUE_FRAMES = 16 }; /* the pools in run.py must have more than this */
+/* The pools in run.py must have more chunks than a queue. 256 is the maximum of iceoryx. */
+enum { QUEUE_FRAMES = 16, QUEUE_RECORDS = 256 };
 
 static iox_pub_t publisher;
 static iox_sub_t subscriber;
 static iox_ws_t wait_set;
 
 static void
-open_publisher(void)
+open_publisher(bool waits)
 {
     static iox_pub_storage_t storage;
     iox_pub_options_t options;
     iox_pub_options_init(&options);
+    if (waits)
+        options.subscriberTooSlowPolicy = ConsumerTooSlowPolicy_WAIT_FOR_CONSUMER;
     publisher = iox_pub_init(&storage, NAME, NAME, NAME, &options);
+
+    while (waits && !iox_pub_has_subscribers(publisher))
+        sched_yield();
 }
 
 static void
-open_subscriber(void)
+open_subscriber(bool is_awaited)
 {
     static iox_sub_storage_t storage;
     static iox_ws_storage_t wait_storage;
     iox_sub_options_t options;
     iox_sub_options_init(&options);
-    options.queueCapacity = QUEUE_FRAMES;
+    options.queueCapacity = is_awaited ? QUEUE_RECORDS : QUEUE_FRAMES;
+    if (is_awaited)
+        options.queueFullPolicy = QueueFullPolicy_BLOCK_PRODUCER;
     subscriber = iox_sub_init(&storage, NAME, NAME, NAME, &options);
 
     wait_set = iox_ws_init(&wait_storage);
@@ -52,18 +62,33 @@ iceoryx_open(const char *address, enum role role)
     iox_set_loglevel(Iceoryx_LogLevel_Error);
     iox_runtime_init(name);
 
-    if (role == ROLE_CONSUMER)
-        open_subscriber();
+    if (role == ROLE_CONSUMER || role == ROLE_SUBSCRIBER)
+        open_subscriber(role == ROLE_SUBSCRIBER);
     else
-        open_publisher();
+        open_publisher(role == ROLE_PUBLISHER);
+}
+
+static void *
+borrow_chunk(size_t size)
+{
+    void *chunk;
+    require(iox_pub_loan_chunk(publisher, &chunk, (uint32_t)size) == AllocationResult_SUCCESS,
+        "cannot borrow a chunk");
+    return chunk;
+}
+
+static void
+iceoryx_send(const char *value)
+{
+    void *chunk = borrow_chunk(VALUE_BYTES);
+    memcpy(chunk, value, VALUE_BYTES);
+    iox_pub_publish_chunk(publisher, chunk);
 }
 
 static void
 iceoryx_send_frame(size_t size, void (*fill)(void *frame))
 {
-    void *frame;
-    require(iox_pub_loan_chunk(publisher, &frame, (uint32_t)size) == AllocationResult_SUCCESS,
-        "cannot borrow a chunk");
+    void *frame = borrow_chunk(size);
     fill(frame);
     iox_pub_publish_chunk(publisher, frame);
 }
@@ -84,7 +109,9 @@ iceoryx_receive(void (*on_value)(const void *value))
 
 const struct system iceoryx_system = {
     .name = "iceoryx",
+    .can_wait = true,
     .open = iceoryx_open,
+    .send = iceoryx_send,
     .send_frame = iceoryx_send_frame,
     .receive = iceoryx_receive,
 };

@@ -14,7 +14,8 @@ import statistics
 import textwrap
 
 import plots
-from cases import BASELINE, CASES, DETAILED_SUBJECTS, MEMORY_VIA_BUSD, SCHEDULED, SUBJECTS, VIA_BUSD
+from cases import BASELINE, MEMORY_VIA_BUSD, PRODUCTION, VIA_BUSD
+from cases import CASES, DETAILED_SUBJECTS, SCHEDULED, SUBJECTS
 
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 
@@ -42,7 +43,7 @@ TIME_PANELS = (
 )
 
 # The table of README.md: the text of each row, and its subject and label in docs/performance.md.
-README_COLUMNS = "shmbus", VIA_BUSD, "ZeroMQ", "Redis", "NATS"
+README_COLUMNS = "shmbus", PRODUCTION, VIA_BUSD, "ZeroMQ", "Redis", "NATS"
 README_ROWS = {
     "share of a CPU for 16 programs with 60 topics": ("device", "C, CPU of all processes"),
     "messages per second, without waiting for the disk": ("streams", "C, highest rate"),
@@ -181,6 +182,8 @@ def render_readme(rows):
     for text, key in README_ROWS.items():
         show, columns = rows.get(key, (show_rate, {}))
         cells = {name: show_one_figure(show, figures) for name, figures in columns.items()}
+        if key[0] == "streams" and isinstance(columns.get(PRODUCTION), dict):
+            cells[PRODUCTION] += " (in memory)"  # unlike the columns beside it
 
         # An empty cell says that the system lacks the feature, but NATS could run the device.
         missing = "not measured" if show is show_cpu else ""
@@ -238,7 +241,7 @@ def render_summary(data):
         conditions += (
             " In some cases, which it lists under `updates`, all systems were measured on "
             f"{update['date']} at commit {update['commit']}, with {update['cpus']} CPUs "
-            f"({update['processor']})."
+            f"({update['processor']}) and {update['rounds']} runs."
         )
     return (
         "![Bars of the rates of each system; the tables have the figures](rates.svg)\n"
@@ -279,6 +282,7 @@ def write(directory):
 
     parts["summary"] = render_summary(data)
     parts["losses"] = render_losses(rows, "shmbus")
+    parts["losses in production"] = render_losses(rows, PRODUCTION)
     parts["losses via busd"] = render_losses(rows, VIA_BUSD)
 
     readme = with_parts(DOCS / "../README.md", {"comparison": render_readme(rows)})

@@ -30,11 +30,17 @@ import device
 import report
 import waiting
 from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SCHEDULED, SUBJECTS, WRITTEN
+from cases import DEFINED, NO_DIRECT, TRUSTED
 from processes import Failure, failure_of, output, process_of
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
 HOSTS = 3  # the brokers of a cluster, which all run on this machine
 NOBODY = 65534  # as root, the clients without direct access run as this user
+SENDER, RECEIVER = 62000, 62001  # the users of the two sides in production
+
+# The first use of a page is slow, so frames must fill their topic during the warm-up. A publisher
+# that waits needs no large topic, and has the default size.
+TOPIC_SIZES = {"64k": "16m", "lossless": "4m"}
 
 
 class Unsupported(Exception):
@@ -83,38 +89,62 @@ def free_addresses(count):
         return [probe.getsockname() for probe in probes]
 
 
-def delete_memory_topics(busctl, topics=("bench", "bench.replies")):
+def delete_memory_topics(busctl):
     """Memory topics are outside the data directory, and would outlast the server."""
-    for topic in topics:
-        with contextlib.suppress(Failure):
-            output(*busctl, "topic", "delete", topic, "--yes")
+    with contextlib.suppress(Failure):
+        for line in output(*busctl, "--json", "topic", "list").splitlines():
+            output(*busctl, "topic", "delete", json.loads(line)["topic"], "--yes")
+
+
+def definition_of(case, column):
+    """Returns the section of the topic or service that the clients of a case use, or "" if they
+    declare their own queue, service or table."""
+    is_defined = column.rights == DEFINED
+
+    if case.subject == "calls":
+        roles = f"servers = user:{RECEIVER}\ncallers = user:{SENDER}\n"
+        return f"[service bench]\n{roles}" if is_defined else ""
+    if case.workload not in (*SCHEDULED, "stream", "lossless", "write"):
+        return ""
+
+    section = "[topic bench]\n"
+    if column.storage == MEMORY:
+        section += f"memory.bytes = {TOPIC_SIZES.get(case.workload, '64m')}\n"
+    if is_defined:
+        section += f"writers = user:{SENDER}\nreaders = user:{RECEIVER}\n"
+    return section
 
 
 @contextlib.contextmanager
 def running_busd(case, column, data, path):
+    if column.rights == DEFINED and os.geteuid() != 0:
+        raise Unsupported("needs root")
+
     busctl = ["busctl", "--socket", path]
     busd = ["busd", "--data", data, "--socket", path, "--set", "listeners="]
     if column.storage == WRITTEN:
         busd += ["--set", "log.flush.on.ack=false"]
-    if not column.is_direct:
-        busd += ["--set", "topic.access.direct=", "--set", "socket.mode=0666"]
+    if column.rights == NO_DIRECT:
+        busd += ["--set", "topic.access.direct="]
+    if column.rights != TRUSTED:
+        busd += ["--set", "socket.mode=0666"]
         os.chmod(os.path.dirname(path), 0o755)
 
+    def apply(definitions):
+        file = pathlib.Path(f"{path}.conf")
+        file.write_text(definitions)
+        output(*busctl, "apply", file)
+
     with server(path, *busd), contextlib.ExitStack() as stack:
-        if case.workload == "device":
-            stack.callback(delete_memory_topics, busctl, [topic.name for topic in device.TOPICS])
-        elif column.storage == MEMORY:
+        if column.storage == MEMORY:
             stack.callback(delete_memory_topics, busctl)
 
-        # The clients of the other workloads declare their own queue, service or table.
         if case.workload == "device":
-            device.create_full_topics(busctl, column.topic_bytes)
-        elif case.workload in (*SCHEDULED, "stream", "write"):
-            # The first use of a page is slow, so frames must fill their topic during the warm-up.
-            size = "16m" if case.workload == "64k" else "64m"
-            options = ["--memory", size] if column.storage == MEMORY else []
-            output(*busctl, "topic", "create", "bench", *options)
-        elif not column.is_direct:
+            apply(device.definitions(column))
+            device.fill_topics(path, column)
+        elif definition := definition_of(case, column):
+            apply(definition)
+        elif column.rights == NO_DIRECT:
             # An ordinary user may not create topics. These are the ones that a server would create.
             output(*busctl, "topic", "create", "bench.replies", "bench", "--memory", "4m")
         yield path
@@ -161,7 +191,7 @@ def remove_iceoryx_files():
 @contextlib.contextmanager
 def running_iceoryx(case, column, data, path):
     """The clients wait for the daemon themselves. A machine can have only one such daemon."""
-    sizes = device.ICEORYX_POOLS if case.workload == "device" else ((64 << 10, 32), (4 << 20, 32))
+    sizes = ((64 << 10, 32), (4 << 20, 32)) if case.subject == "frames" else device.ICEORYX_POOLS
     pools = "".join("[[segment.mempool]]\nsize = %d\ncount = %d\n" % pool for pool in sizes)
     config = pathlib.Path(data, "iceoryx.toml")
     config.write_text(f"[general]\nversion = 1\n[[segment]]\n{pools}")
@@ -244,16 +274,29 @@ SERVERS = {
 # ---- measuring ----
 
 
+def users_of(column):
+    """Returns the prefix of a command, with the users to which a client changes."""
+    if column.rights == TRUSTED or os.geteuid() != 0:
+        return []
+    sender, receiver = (SENDER, RECEIVER) if column.rights == DEFINED else (NOBODY, NOBODY)
+    return ["env", f"BENCH_UID={sender}", f"BENCH_RECEIVER_UID={receiver}"]
+
+
 def run_client(build, case, column, address, seconds):
     if case.workload == "spin":
         limits = ["--runs", 1, "--seconds", math.ceil(seconds)]
         text = output("busctl", "--socket", address, "--json", "bench", "latency", *limits)
         return {name: json.loads(text)[f"{name}_ns"] / 1000 for name in ("p50", "p99")}
 
-    user = ["env", f"BENCH_UID={NOBODY}"] if not column.is_direct and os.geteuid() == 0 else []
     if case.workload == "device":
-        command = [*user, build / "tests/bench/compare/device", column.system, address]
-        return device.run(command, server_pids, 4 * seconds)
+
+        def command_of(node):
+            user = (
+                ["env", f"BENCH_UID={node.uid}"] if column.rights == DEFINED else users_of(column)
+            )
+            return [*user, build / "tests/bench/compare/device", column.system, address]
+
+        return device.run(command_of, server_pids, 4 * seconds)
 
     # A p99 at a low rate needs more samples, and each run should see several periodic flushes.
     if case.workload in SCHEDULED:
@@ -263,7 +306,7 @@ def run_client(build, case, column, address, seconds):
     if case.language != "C":
         client = [sys.executable, "-B", HERE / "client.py"]
     arguments = column.system, address, case.workload, case.number, seconds
-    return json.loads(output(*user, *client, *arguments))
+    return json.loads(output(*users_of(column), *client, *arguments))
 
 
 def run_once(build, case, column, seconds):
@@ -401,6 +444,7 @@ def main():
     parser.add_argument("build", type=pathlib.Path, help="the build directory")
     parser.add_argument("--smoke", action="store_true", help="only check that each case runs")
     parser.add_argument("--only", nargs="+", choices=[*SUBJECTS, "main"], help="what to measure")
+    parser.add_argument("--rounds", type=int, default=ROUNDS, help="the runs for each figure")
     parser.add_argument("--update", action="store_true", help="publish the cases of --only")
     arguments = parser.parse_args()
     if arguments.update and (arguments.smoke or not arguments.only):
@@ -413,7 +457,7 @@ def main():
     if not arguments.smoke and not re.search(r"-O[23]", data["cflags"]):
         sys.exit(f"{build} is not optimized (CFLAGS: {data['cflags']}); remove it, and build again")
 
-    rounds, seconds = (1, SMOKE_SECONDS) if arguments.smoke else (ROUNDS, SECONDS)
+    rounds, seconds = (1, SMOKE_SECONDS) if arguments.smoke else (arguments.rounds, SECONDS)
     results = measure(build, select_cases(arguments.only or SUBJECTS), rounds, seconds)
     data.update(rounds=rounds, seconds=seconds, results=results)
     if arguments.update:

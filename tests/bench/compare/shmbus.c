@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * shmbus through libbus, with the default settings of each client, and one variant of a server.
+ * shmbus through libbus, with default settings, except for a publisher and one kind of server.
  */
 #include "bench/compare/systems.h"
 
@@ -8,7 +8,7 @@
 #include <stdlib.h>
 
 static struct bus *bus;
-static struct bus_config *server_config;
+static struct bus_config *config; /* of the role; NULL for the defaults */
 static struct bus_producer *producer;
 static struct bus_topic *topic;
 static struct bus_consumer *consumer;
@@ -33,7 +33,7 @@ message_of(const void *value)
 static void
 open_producer(void)
 {
-    check(bus_producer_open(bus, NULL, &producer));
+    check(bus_producer_open(bus, config, &producer));
     check(bus_producer_topic(producer, NAME, &topic));
 }
 
@@ -46,20 +46,38 @@ open_assigned_consumer(void)
 }
 
 static void
-set_for_server(const char *name, const char *value)
+set(const char *name, const char *value)
 {
-    if (!server_config)
-        server_config = bus_config_new();
-    require(server_config != NULL, "out of memory");
-    check(bus_config_set(server_config, name, value));
+    if (!config)
+        config = bus_config_new();
+    require(config != NULL, "out of memory");
+    check(bus_config_set(config, name, value));
+}
+
+static void
+open_publisher(void)
+{
+    set("when.full", "wait");
+    open_producer();
+    check(bus_topic_wait_readers(topic, 1, TIMEOUT_MS));
+}
+
+static void
+open_subscriber(void)
+{
+    struct bus_assignment whole = {
+        .topic = NAME, .partition = BUS_PARTITION_ALL, .offset = BUS_OFFSET_STORED};
+    set("assign.start", "new");
+    check(bus_consumer_open(bus, config, &consumer));
+    check(bus_assign(consumer, &whole, 1));
 }
 
 static void
 open_server(void)
 {
-    set_for_server("group.id", NAME);
-    check(bus_responder_open(bus, NAME, server_config, &responder));
-    check(bus_consumer_open(bus, server_config, &consumer));
+    set("group.id", NAME);
+    check(bus_responder_open(bus, NAME, config, &responder));
+    check(bus_consumer_open(bus, config, &consumer));
     check(bus_subscribe_shared(consumer, (const char *[]){NAME}, 1));
 }
 
@@ -91,6 +109,12 @@ shmbus_open(const char *path, enum role role)
     case ROLE_CONSUMER:
         open_assigned_consumer();
         break;
+    case ROLE_PUBLISHER:
+        open_publisher();
+        break;
+    case ROLE_SUBSCRIBER:
+        open_subscriber();
+        break;
     case ROLE_CALLER:
         open_requester();
         break;
@@ -105,7 +129,7 @@ shmbus_open(const char *path, enum role role)
 static void
 shmbus_open_unreplicated(const char *path, enum role role)
 {
-    set_for_server("service.replicated", "false");
+    set("service.replicated", "false");
     shmbus_open(path, role);
 }
 
@@ -213,6 +237,7 @@ shmbus_table_close(void)
 
 const struct system shmbus_system = {
     .name = "shmbus",
+    .can_wait = true,
     .open = shmbus_open,
     .send = shmbus_send,
     .send_frame = shmbus_send_frame,

@@ -21,17 +21,20 @@ enum {
 };
 
 enum role {
-    ROLE_SENDER,   /* send() or send_frame() */
-    ROLE_WRITER,   /* write() */
-    ROLE_CONSUMER, /* receive() */
-    ROLE_CALLER,   /* call() */
-    ROLE_SERVER,   /* serve() */
-    ROLE_TABLE,    /* table_*() */
+    ROLE_SENDER,     /* send() or send_frame() */
+    ROLE_WRITER,     /* write() */
+    ROLE_CONSUMER,   /* receive() */
+    ROLE_PUBLISHER,  /* send(), which waits while the subscriber has no room */
+    ROLE_SUBSCRIBER, /* receive() from such a publisher */
+    ROLE_CALLER,     /* call() */
+    ROLE_SERVER,     /* serve() */
+    ROLE_TABLE,      /* table_*() */
 };
 
 /** A system, used as its manual recommends. A function is NULL if it is not measured. */
 struct system {
     const char *name;
+    bool can_wait; /* it has ROLE_PUBLISHER and ROLE_SUBSCRIBER */
 
     /** Connects to `address`, and prepares the functions of `role`. */
     void (*open)(const char *address, enum role role);

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * ZeroMQ over a Unix socket: PUSH and PULL, which lose nothing, for streams; REQ and REP for calls.
+ * A publisher that waits is an XPUB with XPUB_NODROP.
  */
 #include "bench/compare/systems.h"
 
@@ -21,16 +22,28 @@ zeromq_open(const char *path, enum role role)
     static const int types[] = {[ROLE_SENDER] = ZMQ_PUSH,
         [ROLE_WRITER] = ZMQ_PUSH,
         [ROLE_CONSUMER] = ZMQ_PULL,
+        [ROLE_PUBLISHER] = ZMQ_XPUB,
+        [ROLE_SUBSCRIBER] = ZMQ_SUB,
         [ROLE_CALLER] = ZMQ_REQ,
         [ROLE_SERVER] = ZMQ_REP};
     char url[256];
     snprintf(url, sizeof url, "ipc://%s", path);
 
     endpoint = zmq_socket(zmq_ctx_new(), types[role]);
-    if (role == ROLE_CONSUMER || role == ROLE_SERVER)
+    if (role == ROLE_CONSUMER || role == ROLE_SUBSCRIBER || role == ROLE_SERVER)
         check(zmq_bind(endpoint, url));
     else
         check(zmq_connect(endpoint, url));
+
+    if (role == ROLE_SUBSCRIBER)
+        check(zmq_setsockopt(endpoint, ZMQ_SUBSCRIBE, "", 0));
+
+    /* Until the subscription has arrived, even this publisher would drop its messages. */
+    if (role == ROLE_PUBLISHER) {
+        char subscription;
+        check(zmq_setsockopt(endpoint, ZMQ_XPUB_NODROP, &(int){1}, sizeof(int)));
+        check(zmq_recv(endpoint, &subscription, 1, 0));
+    }
 }
 
 static void
@@ -73,6 +86,7 @@ zeromq_serve(void)
 
 const struct system zeromq_system = {
     .name = "zeromq",
+    .can_wait = true,
     .open = zeromq_open,
     .send = zeromq_send,
     .write = zeromq_write,
