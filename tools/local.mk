@@ -197,6 +197,8 @@ libbusctl_a_SOURCES += \
 	tools/busctl/table/read.c \
 	tools/busctl/table/session.c \
 	tools/busctl/table/session.h \
+	tools/busctl/table/ttl.c \
+	tools/busctl/table/ttl.h \
 	tools/busctl/table/write.c
 
 libbusctl_a_SOURCES += \

@@ -483,6 +483,38 @@ def test_alter_ttl(bus, name, longer):
     assert declared.stderr == ""
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        "topic alter NAME -c retention.ms=1h",
+        "topic alter NAME -c retention.ms",
+        "topic alter NAME -c cleanup.policy=compact",
+        "config set -t NAME retention.ms=-1",
+        "apply FILE",
+    ],
+)
+def test_alter_retention(bus, name, command):
+    """Expired keys do not return after: {command}"""
+    client = create(bus, name, old="1")
+    bus.busctl("table", "alter", name, "--ttl", "1ms")
+    harness.until(lambda: client.entries() == {}, "the key to expire")
+
+    path = bus.directory / f"{name}.conf"
+    path.write_text(f"[topic {name}]\nretention.ms = 1h")
+    bus.busctl(*({"NAME": name, "FILE": path}.get(word, word) for word in command.split()))
+    put(client, new="2")
+    assert handle(bus, name).entries() == {"new": "2"}
+
+
+def test_changelog_keeps_old_records(bus, name):
+    """A longer retention deletes nothing from a compacted topic with its producers' timestamps."""
+    settings = "-c", "cleanup.policy=compact,delete", "-c", "retention.ms=1h"
+    bus.busctl("topic", "create", name, "-p", 1, *settings)
+    bus.busctl("produce", "-J", name, stdin='{"key": "k", "value": "old", "timestamp": 1000}\n')
+    bus.busctl("topic", "alter", name, "-c", "retention.ms=30d")
+    assert bus.busctl("consume", "-e", "-f", "%T %s", name).stdout == "1000 old"
+
+
 def test_retention_is_a_ttl(bus, name):
     """Keys expire if retention may delete them, whatever the type of their timestamps."""
     client = create(bus, name, a="1")
