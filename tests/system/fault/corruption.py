@@ -11,6 +11,7 @@ import shutil
 import signal
 import struct
 
+import cluster
 import harness
 import history
 import kafka_wire
@@ -512,6 +513,61 @@ def test_control_page(how):
         if how != "flips":
             bus.busd.wait_for_line("t-0.*generation")
             assert bus.generations() != before, before
+
+
+PUBLISHED = 528  # the position of that word of the first slot in a control page
+FLIPPED_BITS = 0, 1, 2, 10, 31, 32, 34, 38, 39, 42, 62, 63  # in the count, position and seal
+
+
+def expect_flips_hide_nothing(brokers, restart, *options):
+    """Flips another bit of the published end in each partition of each broker, while it is down."""
+    bus, partitions = brokers[0], range(len(FLIPPED_BITS))
+    bus.busctl("topic", "create", "t", "-p", len(partitions), *options)
+
+    def produce(text):
+        for partition in partitions:
+            bus.busctl("produce", "-p", partition, "t", stdin=text)
+
+    produce("a\nb\n")
+    produce("c\n")
+    for broker in brokers:
+        broker.kill()
+    for broker in brokers:
+        pages = [path for path in broker.objects() if path.suffix == ".ctl"]
+        word = struct.Struct("<Q")
+        flipped = set()
+        for page in pages:
+            if word.unpack_from(page.read_bytes(), PUBLISHED)[0] & 0xFFFFFFFF == 3:
+                bit = FLIPPED_BITS[int(page.name.split("-")[1])]
+                flip(page, PUBLISHED + bit // 8, bit % 8)
+                flipped.add(bit)
+        assert flipped == set(FLIPPED_BITS)
+
+    restart()
+    produce("next\n")
+    read = bus.busctl("consume", "-c", 4 * len(partitions), "-f", "%p %o %s\n", "t").stdout
+    values = list(enumerate(["a", "b", "c", "next"]))
+    assert set(read.splitlines()) == {f"{p} {o} {value}" for p in partitions for o, value in values}
+
+
+@pytest.mark.parametrize("options", [(), ("--memory", "4m")], ids=["disk", "memory"])
+def test_flipped_end(options):
+    """A flipped bit in the published end of a log hides no batch: {options}"""
+    with harness.Bus() as bus:
+        bus.start()
+        expect_flips_hide_nothing([bus], bus.start, *options)
+
+
+def test_flipped_end_of_replicas():
+    """A flipped bit in the published end of a replicated log hides no batch."""
+    with cluster.Cluster(3) as brokers:
+
+        def restart():
+            for broker in brokers:
+                broker.launch()
+            brokers.wait_healthy()
+
+        expect_flips_hide_nothing(list(brokers), restart, "-r", 3)
 
 
 @pytest.mark.parametrize("how", ["zeroed", "garbage"])
