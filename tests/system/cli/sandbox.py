@@ -115,11 +115,23 @@ def test_errors(bus):
         ([], 2, "missing command"),
         (["-c", "num.partition=2", "true"], 1, "num.partitions"),
         (["-c", f"data.dir={bus.data}", "true"], 2, "the sandbox chooses it"),
+        (["-c", "listeners=127.0.0.1:0", "true"], 2, "for none, use -c listeners="),
         (["--socket", bus.socket, "true"], 2, "the sandbox chooses it"),
         (["--restart"], 2, "within a sandbox"),
         (["--restart", "--socket", bus.socket], 1, "not in a running sandbox"),
     ):
         harness.expect_failure(sandbox(bus, *arguments), status, words)
+
+
+def test_without_listener(bus):
+    """With an empty `listeners`, busd has no port, also after a restart."""
+    script = """
+        test -z "${BUS_KAFKA_ADDRESS+set}"
+        shmbusctl sandbox --restart
+        shmbusctl --json status
+    """
+    done = sandbox(bus, "-c", "listeners=", "sh", "-ec", script, BUS_KAFKA_ADDRESS="inherited")
+    assert done.returncode == 0 and not json.loads(done.stdout)["listeners"], done
 
 
 def test_unwritable_log(bus):

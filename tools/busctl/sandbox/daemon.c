@@ -109,13 +109,23 @@ reserve_port(struct sandbox_daemon *daemon)
     return 0;
 }
 
+static bool
+has_kafka_listener(const struct opt_settings *settings)
+{
+    for (size_t i = 0; i < settings->count; i++)
+        if (strcmp(settings->items[i].name, "listeners") == 0 && !*settings->items[i].value)
+            return false;
+    return true;
+}
+
 int
 sandbox_daemon_prepare(struct sandbox_daemon *daemon, const struct opt_settings *settings)
 {
     struct sandbox_dir dir;
 
+    daemon->kafka_address[0] = '\0';
     int rc = sandbox_daemon_find(daemon->program);
-    if (rc == 0)
+    if (rc == 0 && has_kafka_listener(settings))
         rc = reserve_port(daemon);
     if (rc == 0)
         rc = sandbox_dir_create(&dir);

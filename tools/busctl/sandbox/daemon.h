@@ -14,16 +14,17 @@ struct sandbox_daemon {
     struct sandbox_dir dir;
     char socket[SANDBOX_PATH_BYTES];
     char log[SANDBOX_PATH_BYTES];
-    char kafka_address[sizeof "127.0.0.1:65535"];
-    const struct opt_settings *settings; /* those of the user; borrowed */
+    char kafka_address[sizeof "127.0.0.1:65535"]; /* empty without a listener */
+    const struct opt_settings *settings;          /* those of the user; borrowed */
 };
 
 /** Stores the path of the busd that belongs to this program. Returns 0 or an error. */
 int sandbox_daemon_find(char program[PATH_MAX]);
 
 /**
- * Finds busd, reserves a port until this process and its forked children end, and creates the
- * directory. Returns 0, after which the caller removes daemon->dir, or an error.
+ * Finds busd, and creates the directory. Unless the settings have an empty `listeners`, reserves a
+ * port until this process and its forked children end. Returns 0, after which the caller removes
+ * daemon->dir, or an error.
  */
 int sandbox_daemon_prepare(struct sandbox_daemon *daemon, const struct opt_settings *settings);
 

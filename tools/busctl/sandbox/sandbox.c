@@ -44,6 +44,7 @@ static const struct opt_def options[] = {
 static const char *const examples[] = {
     "$0 sandbox -- cargo test",
     "$0 sandbox -c num.partitions=4 -- ctest",
+    "$0 sandbox -c listeners= -- python3 app.py",
     "$0 sandbox -- sh -c 'kcat -L -b $BUS_KAFKA_ADDRESS'",
     NULL,
 };
@@ -53,9 +54,11 @@ check_settings(const struct ctl *ctl, const struct opt_settings *settings)
 {
     for (size_t i = 0; i < settings->count; i++) {
         const char *name = settings->items[i].name;
-        if (strcmp(name, "data.dir") == 0 || strcmp(name, "socket.path") == 0 ||
-            strcmp(name, "listeners") == 0)
+        if (strcmp(name, "data.dir") == 0 || strcmp(name, "socket.path") == 0)
             return ctl_usage(ctl, "cannot set %s, because the sandbox chooses it", name);
+        if (strcmp(name, "listeners") == 0 && *settings->items[i].value)
+            return ctl_usage(ctl, "cannot set listeners, because the sandbox chooses it; for none, "
+                                  "use -c listeners=");
     }
     return CTL_OK;
 }
@@ -113,8 +116,10 @@ exec_command(const struct ctl *ctl, const struct sandbox *sandbox)
     signal(SIGXFSZ, SIG_DFL);
     pthread_sigmask(SIG_SETMASK, &sandbox->old_mask, NULL);
 
-    if (setenv("BUS_SOCKET", sandbox->daemon.socket, 1) == 0 &&
-        setenv("BUS_KAFKA_ADDRESS", sandbox->daemon.kafka_address, 1) == 0)
+    /* Without a listener, the command must not inherit the address of another bus. */
+    const char *address = sandbox->daemon.kafka_address;
+    int rc = *address ? setenv("BUS_KAFKA_ADDRESS", address, 1) : unsetenv("BUS_KAFKA_ADDRESS");
+    if (rc == 0 && setenv("BUS_SOCKET", sandbox->daemon.socket, 1) == 0)
         execvp(sandbox->command[0], sandbox->command);
 
     int error = errno;
@@ -263,7 +268,7 @@ run(struct ctl *ctl, struct opts *opts)
 const struct command command_sandbox = {
     .name = "sandbox",
     .arguments = "-- COMMAND [ARGUMENT]...",
-    .text = "Run a command, such as a test, with a temporary bus of its own.",
+    .text = "Run a test or an application with a temporary bus of its own.",
     .options = options,
     .examples = examples,
     .first = OPT_FILE,
