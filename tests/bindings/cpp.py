@@ -66,6 +66,20 @@ def test_suite(tools, report_case):
         assert (f"{name}-0: the handler of offset 0 hangs" in process.err()) == ends, process.tail()
 
 
+def test_earlier_standard(tools):
+    """Before C++20, the binding gives one error, and the C header that it names compiles."""
+    command = *toolchain.CXX, "-std=c++17", "-fsyntax-only", "-xc++"
+    includes = f"-I{harness.SOURCE}/libbus", f"-I{BINDING}/include"
+    source = tools.directory / "earlier.cpp"
+
+    source.write_text("#include <shmbus/shmbus.hpp>\n")
+    errors = re.findall(r"error: .*", tools.attempt(*command, *includes, source).stderr.decode())
+    assert len(errors) == 1 and "C++20" in errors[0] and "<bus/bus.h>" in errors[0], errors
+
+    source.write_text("#include <bus/bus.h>\n")
+    tools.run(*command, *includes, source)
+
+
 @toolchain.UNSANITIZED
 def test_readme(tools):
     """The programs in the README work.

@@ -50,6 +50,57 @@ TEST_F(Binding, SubscriberKeepsItsPositions)
     FAILS(WRONG_STATE, subscriber.receive());
 }
 
+TEST_F(Binding, PublisherGrowsItsTopic)
+{
+    std::string large(2 << 20, 'x');
+    Publisher publisher(bus, name + ".grows"), bounded(bus, name + ".bounded", "4m");
+    Subscriber subscriber(bus, {name + ".grows"});
+    publisher.publish(large);
+    CHECK(receive(subscriber, 1) == large);
+    FAILS(MESSAGE_TOO_LARGE, bounded.publish(large));
+}
+
+TEST_F(Binding, SubscriberCountsItsLoss)
+{
+    Subscriber subscriber(bus, {name});
+    send_three();
+    admin.delete_records(name, 0, 2);
+    CHECK(subscriber.lost_messages() == 0);
+    CHECK(receive(subscriber, 1) == "c" && subscriber.lost_messages() == 2);
+}
+
+TEST_F(Binding, PublisherFindsItsSubscribers)
+{
+    Publisher publisher(bus, name + ".news");
+    CHECK(!publisher.wait_for_subscribers(1, 0s));
+
+    Subscriber subscriber(bus, {name + ".news"});
+    CHECK(publisher.wait_for_subscribers() && publisher.has_subscribers());
+    CHECK(!publisher.wait_for_subscribers(2, 0s));
+
+    // For some seconds after its start, busd is not sure.
+    subscriber.unsubscribe(name + ".news");
+    auto deadline = std::chrono::steady_clock::now() + patience;
+    while (publisher.has_subscribers() && std::chrono::steady_clock::now() < deadline)
+        publisher.wait_for_subscribers(1, 50ms);
+    CHECK(!publisher.has_subscribers());
+}
+
+TEST_F(Binding, PublisherWaitsWhenFull)
+{
+    Publisher publisher(bus, name + ".small", "256k", {{"when.full", "wait"}});
+    Subscriber subscriber(bus, {name + ".small"});
+    std::jthread sender([&] {
+        for (int i = 0; i < 100; i++)
+            publisher.publish(std::string(30000, 'x'));
+    });
+
+    // The sender could fill the topic many times over meanwhile.
+    CHECK(!publisher.wait_for_subscribers(2, 200ms));
+    for (int i = 0; i < 100; i++)
+        CHECK(subscriber.receive(patience).value().offset == i);
+}
+
 TEST_F(Binding, SubscriberHasNoGroup)
 {
     FAILS(INVALID_CONFIG, Subscriber(bus, {name}, "new", {{"group.id", name}}));

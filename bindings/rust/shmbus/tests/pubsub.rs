@@ -2,7 +2,8 @@
 //! Tests publishers and subscribers against the busd at `$BUS_SOCKET`.
 
 use shmbus::*;
-use std::time::Duration;
+use std::thread;
+use std::time::{Duration, Instant};
 
 const PATIENCE: Duration = Duration::from_secs(60);
 
@@ -54,6 +55,75 @@ fn a_subscriber_keeps_its_positions() -> Result<()> {
     let mut all = Subscriber::new(&bus, &["control"], &config.set("assign.start", "all"))?;
     assert_eq!(next_value(&mut all)?, "old");
     Ok(())
+}
+
+#[test]
+fn a_publisher_grows_its_topic() -> Result<()> {
+    let config = Config::new();
+    let bus = Bus::open(&config)?;
+    let publisher = Publisher::new(&bus, "grows", &config)?;
+    let mut subscriber = Subscriber::new(&bus, &["grows"], &config)?;
+    let large = "x".repeat(2 << 20);
+    publisher.publish(&large)?;
+    assert!(next_value(&mut subscriber)? == large);
+
+    let bounded = Publisher::new(&bus, "bounded", &config.set("create.topics", "4m"))?;
+    assert_eq!(bounded.publish(&large).unwrap_err().code(), ErrorCode::MESSAGE_TOO_LARGE);
+    Ok(())
+}
+
+#[test]
+fn a_subscriber_counts_its_loss() -> Result<()> {
+    let bus = Bus::open(&Config::new())?;
+    let publisher = Publisher::new(&bus, "lossy", &Config::new().set("create.topics", "256k"))?;
+    let mut subscriber = Subscriber::new(&bus, &["lossy"], &Config::new())?;
+    for _ in 0..100 {
+        publisher.publish([0; 30000])?;
+    }
+
+    let first = subscriber.receive(PATIENCE)?.unwrap().offset;
+    assert!(first > 0);
+    assert_eq!(subscriber.lost_messages()?, first as u64);
+    Ok(())
+}
+
+#[test]
+fn a_publisher_finds_its_subscribers() -> Result<()> {
+    let config = Config::new();
+    let bus = Bus::open(&config)?;
+    let publisher = Publisher::new(&bus, "watched", &config)?;
+    assert!(!publisher.wait_for_subscribers(1, Duration::ZERO)?);
+
+    let subscriber = Subscriber::new(&bus, &["watched"], &config)?;
+    assert!(publisher.wait_for_subscribers(1, PATIENCE)? && publisher.has_subscribers()?);
+    assert!(!publisher.wait_for_subscribers(2, Duration::ZERO)?);
+
+    // For some seconds after its start, busd is not sure.
+    drop(subscriber);
+    let deadline = Instant::now() + PATIENCE;
+    while publisher.has_subscribers()? {
+        assert!(Instant::now() < deadline);
+        publisher.wait_for_subscribers(1, Duration::from_millis(50))?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_publisher_waits_when_full() -> Result<()> {
+    let config = Config::new().set("create.topics", "256k").set("when.full", "wait");
+    let bus = Bus::open(&Config::new())?;
+    let publisher = Publisher::new(&bus, "lossless", &config)?;
+    let mut subscriber = Subscriber::new(&bus, &["lossless"], &Config::new())?;
+    let clone = publisher.clone();
+    let sender =
+        thread::spawn(move || (0..100).try_for_each(|_| clone.publish([0; 30000]).map(drop)));
+
+    // The sender could fill the topic many times over meanwhile.
+    assert!(!publisher.wait_for_subscribers(2, Duration::from_millis(200))?);
+    for offset in 0..100 {
+        assert_eq!(subscriber.receive(PATIENCE)?.unwrap().offset, offset);
+    }
+    sender.join().unwrap()
 }
 
 #[test]
