@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Runs the programs of docs/how-to/publish-subscribe.md."""
 
+import importlib.util
 import sys
 
 import cluster
@@ -61,6 +62,41 @@ def test_first_programs(bus):
     bus.busctl("produce", "news", stdin="again\n")
     subscriber.wait_for_line("again")
     assert subscriber.lines() == ["b'hello'", "b'again'"]
+
+
+@pytest.mark.needs("python3-numpy", found=importlib.util.find_spec("numpy"))
+def test_arrays(bus):
+    """An image of 6 MB needs no size, and keeps its shape and its type."""
+    bus.start()
+    assert run(bus, "arrays.py") == "(1080, 1920, 3) uint8\n"
+
+
+def test_loss(bus):
+    """Each message is either received or counted as lost."""
+    bus.start()
+    done = bus.run(*command("slow.py"), env=environment(bus))
+    assert done.stdout == "100\n" and "skipped offsets" in done.stderr, done
+
+
+def test_camera(bus):
+    """The camera encodes only while a program reads."""
+    bus.start()
+    camera = start(bus, "camera.py")
+    done = bus.busctl("consume", "-X", "allow.missing.topics=true", "-c", "1", "frames")
+    assert done.stdout == "frame\n", done
+    camera.wait_for_line("idle")
+    assert camera.lines() == ["encoding", "idle"]
+
+
+def test_waiting_publisher(bus):
+    """A worker that starts before the publisher gets every message, and so does a later one."""
+    bus.start()
+    early = start(bus, "worker.py")
+    early.wait_for_line("waits for a topic")
+    publisher = start(bus, "steps.py")
+    harness.until(lambda: "steps" in bus.busctl("topic", "list").stdout, "the topic")
+    assert run(bus, "worker.py") == "1000 0\n"
+    assert early.wait() == publisher.wait() == 0 and early.lines() == ["1000 0"]
 
 
 def test_disk_and_keys(bus):
