@@ -84,7 +84,7 @@ for name in kcat openssl python3 strace; do
     path=$(PATH=/usr/bin:/bin command -v "$name") && copy_program "$path"
 done
 copy_program /usr/lib/python3.*/lib-dynload/*.so \
-    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/lib/worker,tests/lib/.libs/faultshim.so}
+    "$top_builddir"/{busd/busd,tools/busctl/busctl,tests/system/lib/worker,tests/lib/.libs/{fault,ktls}shim.so}
 copy_files "$top_srcdir"/tests/{lib,pytest.ini,system}
 copy_files /usr/lib/python3/dist-packages/{_pytest,attr,iniconfig,packaging,pluggy,py,pygments,pytest}*
 copied=$root/lib/modules/${modules##*/}

@@ -14,6 +14,10 @@ check_LTLIBRARIES += tests/lib/waitshim.la
 tests_lib_waitshim_la_CFLAGS = $(tests_lib_faultshim_la_CFLAGS)
 tests_lib_waitshim_la_LDFLAGS = $(tests_lib_faultshim_la_LDFLAGS)
 tests_lib_waitshim_la_SOURCES = tests/lib/waitshim.c
+check_LTLIBRARIES += tests/lib/ktlsshim.la
+tests_lib_ktlsshim_la_CFLAGS = $(tests_lib_faultshim_la_CFLAGS)
+tests_lib_ktlsshim_la_LDFLAGS = $(tests_lib_faultshim_la_LDFLAGS)
+tests_lib_ktlsshim_la_SOURCES = tests/lib/ktlsshim.c
 TESTS += tests/lib/check_driver.py tests/lib/check_faultshim.py
 EXTRA_DIST += \
 	tests/lib/check_driver.py \

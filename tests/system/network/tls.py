@@ -11,6 +11,7 @@ import os
 import pathlib
 import re
 import shutil
+import socket
 import ssl
 import subprocess
 
@@ -94,6 +95,48 @@ def test_data_arrives_intact(suite):
 def test_data_arrives_intact_with_tls_1_3():
     """Data arrives intact with TLS 1.3."""
     data_is_intact(None, ssl.TLSVersion.TLSv1_3)
+
+
+class BareReader:
+    """The socket of a client of ktlsshim.so, which sends with TLS, and receives without it."""
+
+    def __init__(self, encrypted):
+        self.sendall, self.close = encrypted.sendall, encrypted.close
+        self.encrypted = encrypted
+
+    def recv(self, size):
+        return socket.socket.recv(self.encrypted, size)
+
+
+@pytest.mark.parametrize("kernel", ["this kernel", "an imitation of kernel TLS"])
+def test_memory_topic_arrives_intact(kernel):
+    """A slow client gets the exact bytes of a bounded memory topic, with {kernel}.
+
+    busd reuses the files of such a topic, so it sends them from a buffer on its stack. That
+    buffer has other contents by the time that a full socket accepts more."""
+    is_imitated = kernel != "this kernel"
+    with certificates.temporary_directory() as directory:
+        certified = certificates.Authority(directory)
+        settings = certified.settings(listeners="127.0.0.1:0,SSL://127.0.0.1:0")
+        with harness.Bus(settings=settings) as bus:
+            shim = {
+                "LD_PRELOAD": str(harness.SHIM.with_name("ktlsshim.so")),
+                "ASAN_OPTIONS": os.environ.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0",
+            }
+            bus.start(env=bus.environment(extra=shim if is_imitated else {}))
+            bus.busctl("topic", "create", "t", "--memory", "64m")
+            with wire.Client(bus.kafka()[0]) as client:
+                for batch in batches():
+                    client.produce("t", batch)
+                expected = client.fetch("t", 0).raw
+            assert len(expected) > 1 << 20
+
+            with certified.client(bus.kafka()[1], receive_bytes=1 << 12) as slow:
+                if is_imitated:
+                    bus.busd.wait_for_line("using kernel TLS")
+                    slow.socket = BareReader(slow.socket)
+                is_intact = slow.fetch("t", 0).raw == expected  # pytest need not show megabytes
+                assert is_intact
 
 
 def test_logs_encryption_mode():
