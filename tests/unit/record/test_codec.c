@@ -407,6 +407,45 @@ test_lz4_frame(void)
     buf_fini(&compressed);
 }
 
+/* Decodes `bytes` with a limit, which must fail. Returns true if the codec still works then. */
+static bool
+survives_failure(int codec, const uint8_t *bytes, size_t n, size_t limit_bytes)
+{
+    struct buf out;
+    buf_init(&out);
+    bool has_failed = codec_decompress(codec, bytes, n, limit_bytes, &out) < 0;
+    buf_fini(&out);
+    return has_failed && round_trips(codec, 0, (const uint8_t *)"hello", 5);
+}
+
+/* Each thread reuses its decoders, and in busd, one thread decodes the batches of all clients. */
+static void
+test_failure_leaves_no_state(void)
+{
+    uint8_t *text = malloc(BYTES_MAX);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(text);
+    fill(text, BYTES_MAX);
+    struct buf frame;
+    buf_init(&frame);
+
+    for (int codec = 0; codec < CODEC_COUNT; codec++) {
+        if (codec == CODEC_NONE || !unit_require_codec(codec))
+            continue;
+        buf_clear(&frame);
+        CU_ASSERT_EQUAL(codec_compress(codec, 0, text, BYTES_MAX, &frame), 0);
+        CU_ASSERT(survives_failure(codec, frame.data, frame.length, BYTES_MAX / 2));
+        CU_ASSERT(survives_failure(codec, frame.data, frame.length - 1, BYTES_MAX));
+    }
+    buf_fini(&frame);
+    free(text);
+
+    /* The header of an lz4 frame that states its size, as kafka-python's do and ours do not. */
+    static const uint8_t sized[] = {
+        0x04, 0x22, 0x4d, 0x18, 0x68, 0x40, 5, 0, 0, 0, 0, 0, 0, 0, 0x61};
+    if (unit_require_codec(CODEC_LZ4))
+        CU_ASSERT(survives_failure(CODEC_LZ4, sized, sizeof sized, BYTES_MAX));
+}
+
 static void *
 use_all_codecs(void *failed)
 {
@@ -459,6 +498,7 @@ static const struct unit_case cases[] = {
     {"zstd frames with and without a size are read", test_zstd_frames},
     {"gzip members are concatenated", test_gzip_members},
     {"lz4 frames have independent blocks", test_lz4_frame},
+    {"a failed stream does not affect the next one", test_failure_leaves_no_state},
     {"threads compress concurrently", test_threads},
     {"a thread's contexts can be freed at any time", test_thread_fini},
     {NULL, NULL},
