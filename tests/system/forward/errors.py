@@ -65,6 +65,34 @@ def test_cannot_connect():
         link.wait_lag(t=0)
 
 
+@pytest.mark.parametrize(
+    "direction, mode", [("--to", ()), ("--to", (ONCE,)), ("--from", ())], ids=["to", "once", "from"]
+)
+def test_unusable_settings(direction, mode):
+    """Settings with which librdkafka creates no client are reported, and tried again.
+
+    Under a sanitizer, the exit also shows that the attempts have leaked nothing."""
+    with forwarding.link() as link:
+        source, target = link.ends(direction)
+        create(source, "t")
+        send(source, "t", "abc")
+        missing = {"security.protocol": "SSL", "ssl.ca.location": link.directory / "missing.pem"}
+        forwarder = link.forward(direction, *mode, "t", properties=missing)
+        forwarder.wait_for_line("invalid settings for librdkafka: .*ssl.ca.location")
+
+        def replace_settings(settings):
+            path = forwarder.properties.with_suffix(".new")
+            path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+            path.chmod(0o644)
+            path.replace(forwarder.properties)
+
+        replace_settings({"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "PLAIN"})
+        forwarder.wait_for_line("invalid settings for librdkafka: .*sasl.username")
+        replace_settings(link.properties)
+        expect(target, "t", "abc")
+        assert forwarder.stop() == 0, forwarder.tail()
+
+
 @pytest.mark.parametrize("mode", [(), (ONCE,)], ids=["at-least-once", "exactly-once"])
 def test_missing_rights(mode):
     """Missing rights are named.
