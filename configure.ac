@@ -223,13 +223,15 @@ AC_CHECK_HEADERS([uthash.h utlist.h], [],
 SHMBUS_NEED([ZSTD], [libzstd >= 1.4], [zstd], [libzstd-dev])
 
 AS_IF([test "x$enable_daemon" != xno], [
-# Earlier versions can lose committed entries, or free memory twice. This check comes first, because
-# on many systems it is the one that no package can satisfy.
-PKG_CHECK_MODULES([RAFT], [raft >= 0.22.1], [],
+# Earlier versions can lose committed entries, or free memory twice. The code after that release has
+# other rules for who frees entries. This check comes first, because on many systems it is the one
+# that no package can satisfy.
+PKG_CHECK_MODULES([RAFT], [raft = 0.22.1], [],
     [raft_version=`$PKG_CONFIG --modversion raft 2>/dev/null`
-     AC_MSG_ERROR([busd needs C-Raft 0.22.1 or later; found: ${raft_version:-none}.
+     AC_MSG_ERROR([busd needs exactly C-Raft 0.22.1; found: ${raft_version:-none}.
 On Debian 13: apt-get install libraft-dev. On Debian 12 and Ubuntu, ./quickstart build unpacks it
-into build/raft; add that directory to PKG_CONFIG_PATH. Its source is the project cowsql/raft.
+into build/raft; add that directory to PKG_CONFIG_PATH. Its source is the tag v0.22.1 of the project
+cowsql/raft. Do not use the development branch, which has the same number but another API.
 To build only the client library, use --disable-daemon. See docs/how-to/install.md.])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
@@ -322,9 +324,11 @@ AM_CONDITIONAL([WITH_CXX], [test $have_cxx = yes])
 
 python_include=`$PYTHON -c 'import sysconfig; print(sysconfig.get_path("include"))'`
 AC_SUBST([PYTHON_CPPFLAGS], ["-isystem $python_include"])
+# The module uses the stable ABI, which a free-threaded Python lacks.
 SHMBUS_BINDING([python], [Python],
-    [echo '@%:@include <Python.h>' | $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
-    [the headers of $PYTHON], [python3-dev])
+    [printf '@%:@include <Python.h>\n@%:@ifdef Py_GIL_DISABLED\n@%:@error\n@%:@endif\n' |
+        $CC $CPPFLAGS $PYTHON_CPPFLAGS -E -o /dev/null -],
+    [the headers of $PYTHON, which must not be free-threaded], [python3-dev])
 # In /usr/local, the Python of Debian and Ubuntu does not search the directory that automake selects.
 python_platlib=`$PYTHON -c 'import sysconfig; print(sysconfig.get_path("platlib"))'`
 AS_CASE([$prefix:$python_platlib], [NONE:/usr/local/lib/* | /usr/local:/usr/local/lib/*],

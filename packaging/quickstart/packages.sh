@@ -123,7 +123,7 @@ unavailable() {
         version=$(grep -A 2 -xF "${package%%=*}:" <<<"$policy" | sed -n 's/^ *Candidate: //p')
         case $package:$version in
         *: | *:'(none)') echo "$package" ;;
-        libraft-dev:*) dpkg --compare-versions "$version" ge "${raft_version:?}" || echo "$package" ;;
+        libraft-dev:*) [[ $version == "${raft_version:?}"[-+]* ]] || echo "$package" ;;
         esac
     done
 }

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # shellcheck shell=bash
-# Provides C-Raft where the system's is too old, as on Debian 12 and Ubuntu. It takes the header and
+# Provides C-Raft where the system's has another version, as on Debian 12 and Ubuntu. It takes the header and
 # the static library out of Debian 13's libraft-dev. That needs no root, and changes nothing outside
 # the build directory. docs/design/tools-and-tests.md gives the reasons.
 
@@ -13,7 +13,7 @@ use_unpacked_raft() {
 }
 
 has_raft() {
-    pkg-config --atleast-version="$raft_version" raft 2>/dev/null
+    pkg-config --exact-version="$raft_version" raft 2>/dev/null
 }
 
 # Prints the Debian mirror that this machine uses. Ubuntu has none.

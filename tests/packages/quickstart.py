@@ -237,9 +237,10 @@ def make_mirror(machine):
 
 
 @pytest.mark.needs("apt-get", "gpg", "gpg-agent")
-def test_unpacks_raft(machine):
-    """./quickstart unpacks C-Raft where the system's is too old."""
-    calls = imitate_ubuntu(machine, missing="libraft-dev", raft="0.22.0")
+@pytest.mark.parametrize("version", ["0.22.0", "0.22.2"])
+def test_unpacks_raft(machine, version):
+    """./quickstart unpacks C-Raft where the system has {version}."""
+    calls = imitate_ubuntu(machine, missing="libraft-dev", raft=version)
     mirror = make_mirror(machine)
     machine.stub("debootstrap", f'DEF_MIRROR="copy:{mirror}"')
     machine.quickstart("build")
