@@ -6,6 +6,7 @@
 
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/file.h"
 #include "base/lock_check.h"
 #include "base/trace.h"
 #include "storage/log/log_internal.h"
@@ -301,4 +302,21 @@ trash_remove_partition(const struct log_manager *manager, const char *path)
     /* If the directory stayed here, the deletion would never end, and the name of the topic could
      * not be used again. */
     return keep_foreign_files(manager, path, status.st_ino);
+}
+
+static int
+remove_unless_metadata(void *context, int dir, const char *name)
+{
+    return strcmp(name, "partition.metadata") == 0 ? 0 : remove_partition_file(context, dir, name);
+}
+
+int
+trash_remove_partition_in_place(const struct log_manager *manager, const char *path)
+{
+    /* The file with the topic id goes last. Without it, a new topic of the same name could adopt
+     * the segments that a crash has left. */
+    int rc = files_for_each(path, remove_unless_metadata, (void *)path);
+    if (rc == 0)
+        rc = file_sync_dir(path);
+    return rc < 0 ? rc : trash_remove_partition(manager, path);
 }

@@ -39,4 +39,8 @@ void trash_wake_deleter(const struct log *log);
  */
 int trash_remove_partition(const struct log_manager *manager, const char *path);
 
+/** Works like trash_remove_partition() for a directory that cannot be moved out of <data>/topics.
+ */
+int trash_remove_partition_in_place(const struct log_manager *manager, const char *path);
+
 #endif

@@ -29,6 +29,18 @@ remove_renamed_dir(const struct log *log, const char *path)
     return log->in_memory ? files_remove_dir(path) : trash_remove_partition(log->manager, path);
 }
 
+static int
+remove_from_topics(const struct log *log, const char *deleted_path)
+{
+    if (rename(log->dir, deleted_path) == 0 || errno == ENOENT)
+        return 0;
+
+    /* overlayfs cannot rename a directory of a lower layer, such as one in a container's image. */
+    if (errno == EXDEV)
+        return trash_remove_partition_in_place(log->manager, log->dir);
+    return err_sys(errno, "cannot rename %s", log->dir);
+}
+
 /*
  * Renames the directory atomically first, so that a crash cannot leave a partly deleted directory
  * that looks like a partition.
@@ -58,8 +70,8 @@ remove_files(struct log *log)
      * may also have renamed the directory already, so ENOENT is no error. */
     if (rc == 0 && !mismatch)
         rc = remove_renamed_dir(log, deleted_path);
-    if (rc == 0 && !mismatch && rename(log->dir, deleted_path) < 0 && errno != ENOENT)
-        rc = err_sys(errno, "cannot rename %s", log->dir);
+    if (rc == 0 && !mismatch)
+        rc = remove_from_topics(log, deleted_path);
 
     /* The rename must be durable before any file is deleted, or a power loss could bring back a
      * part of the partition. Nothing in memory survives a power loss. */

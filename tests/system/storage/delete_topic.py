@@ -4,10 +4,12 @@
 If busd dies during a deletion, a new topic with the same name still starts empty, and the old
 topic's files and shared memory are removed at the next startup."""
 
+import subprocess
 
 import harness
 import history
 import pytest
+import small_disk
 
 SETTINGS = {**harness.SMALL_SEGMENTS, **harness.EAGER_CHECKPOINTS, "flush.interval.ms": 100}
 SEGMENTS = 6
@@ -195,3 +197,41 @@ def test_retried():
         expect_recreated_empty(bus, "t")
         wait_until_deleted(bus, "t-none")
         assert bus.stop() == 0, bus.busd.tail()
+
+
+@pytest.mark.parametrize("course", ["at once", "after a crash"])
+@small_disk.needs("tmpfs")
+def test_topic_in_image(course):
+    """A topic in a lower layer of overlayfs, as in a container's image, is deleted {course}."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        bus.start()
+        fill(bus, "t", segments=2)
+        assert bus.stop() == 0, bus.busd.tail()
+        bus.remove_shared_memory()
+
+        # The upper layer cannot be on overlayfs itself, as the test's directory may be.
+        disk = small_disk.Disk(bus.directory, "tmpfs", 256 << 20)
+        lower, upper, work = bus.directory / "lower", disk.path / "upper", disk.path / "work"
+        bus.data.rename(lower)
+        for directory in bus.data, upper, work:
+            directory.mkdir(0o700)
+        options = f"lowerdir={lower},upperdir={upper},workdir={work},redirect_dir=off"
+        try:
+            subprocess.run(["mount", "-t", "overlay", "-o", options, "none", bus.data], check=True)
+            if course == "after a crash":
+                bus.start(env=bus.environment(fault="after:unlink@00.log:1:kill"))
+                bus.busctl("topic", "delete", "t", check=False)
+                assert bus.busd.wait() != 0
+                assert (bus.data / "topics/t-0/partition.metadata").exists()
+                bus.start()
+            else:
+                bus.start()
+                bus.busctl("topic", "delete", "t")
+            wait_until_deleted(bus, "t")
+            expect_recreated_empty(bus, "t")
+            assert "cross-device" not in bus.busd.err()
+        finally:
+            bus.busd.kill()
+            bus.remove_shared_memory()
+            subprocess.run(["umount", "-l", bus.data], check=False)
+            disk.close()
