@@ -13,6 +13,11 @@ struct mosquitto_evt_message;
 struct store {
     struct report *report;
     struct route *routes;
+    struct flush_waits {
+        int64_t since_ns; /* the start of the current minute, on the monotonic clock */
+        int64_t total_ns; /* for which Mosquitto has waited since then */
+        struct notice notice;
+    } flush_waits;
 };
 
 /**

@@ -2,9 +2,11 @@
 """Every message that Mosquitto has acknowledged is in the log, whatever fails."""
 
 import collections
+import concurrent.futures
 import itertools
 import os
 import re
+import struct
 import subprocess
 
 import harness
@@ -133,3 +135,89 @@ def test_start_and_stop():
             broker.deliver("t", "stored")
             assert set(values(bus, "t")) == {"stored"}
             wait_health(bus, link_records_skipped="lost a QoS 0 message")
+
+
+def start_with_held_flush(bus, *lines):
+    """Starts a Mosquitto whose flushes block while the file `armed` exists, and whose clocks
+    follow the file `clocks`."""
+    for name, content in ("clocks", bytes(24)), ("faults", b""):
+        (bus.directory / name).write_bytes(content)
+        (bus.directory / name).chmod(0o666)
+    broker = Mosquitto(bus, mqtt.PATIENT, "plugin_opt_store t t", *lines)
+    return broker.start(
+        LD_PRELOAD=f"{harness.SHIM} {harness.SHIM.with_name('waitshim.so')}",
+        SHMBUS_FAULT="before:fdatasync@.log:1+:hold",
+        SHMBUS_FAULT_WHEN=str(bus.directory / "armed"),
+        SHMBUS_FAULT_LOG=str(bus.directory / "faults"),
+        SHMBUS_WALL=str(bus.directory / "clocks"),
+    )
+
+
+def publish_during_flush(broker, qos, uptime_s):
+    """Publishes a message whose flush lasts until the clock is `uptime_s` ahead."""
+    directory = broker.bus.directory
+    flushes = (directory / "faults").read_text()
+    (directory / "armed").touch()
+    with concurrent.futures.ThreadPoolExecutor() as pool:
+        result = pool.submit(broker.publish, "t", f"q{qos}", qos)
+        try:
+            harness.until(
+                lambda: result.done() or (directory / "faults").read_text() != flushes, "a flush"
+            )
+            assert not result.done(), "the acknowledgement has not waited for the flush"
+            with open(directory / "clocks", "r+b") as file:
+                file.write(struct.pack("=3q", 0, uptime_s, 0))
+        finally:
+            (directory / "armed").unlink()
+        assert result.result() == 0
+
+
+@pytest.mark.unsanitized
+def test_waits_for_the_disk():
+    """QoS 1 and 2 wait for the disk, and QoS 0 does not. Much waiting is logged once."""
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
+        bus.start()
+        mqtt.prepare(bus, "t")
+        broker = start_with_held_flush(bus)
+        (bus.directory / "armed").touch()
+        assert broker.publish("t", "q0", 0) == 0
+
+        # The first two waits are in different minutes.
+        publish_during_flush(broker, 1, uptime_s=20)
+        with open(bus.directory / "clocks", "r+b") as file:
+            file.write(struct.pack("=3q", 0, 100, 0))
+        publish_during_flush(broker, 1, uptime_s=116)
+        assert broker.publish("unstored", "v") == 0  # the log is written between two messages
+        assert "plugin_opt_acks" not in broker.process.err()
+
+        publish_during_flush(broker, 1, uptime_s=132)
+        broker.wait_log("Mosquitto has spent most of a minute waiting.*plugin_opt_acks 1")
+        publish_during_flush(broker, 2, uptime_s=148)
+        broker.stop()
+        assert broker.process.err().count("plugin_opt_acks") == 1
+        assert values(bus, "t") == ["q0", "q1", "q1", "q1", "q2"]
+
+
+@pytest.mark.unsanitized
+def test_acks_1():
+    """With `plugin_opt_acks 1`, no message waits for the disk."""
+    with started_bus("t") as bus:
+        broker = start_with_held_flush(bus, "plugin_opt_acks 1")
+        (bus.directory / "armed").touch()
+        assert broker.publish("t", "v") == 0
+        (bus.directory / "armed").unlink()
+        broker.stop()
+
+
+def test_slow_disk():
+    """A message is acknowledged although every flush outlasts the default timeout."""
+    with harness.Bus(settings=harness.SMALL_SEGMENTS) as bus:
+        armed = bus.directory / "armed"
+        bus.start(env=bus.environment(fault="before:fdatasync@.log:1+:delay:700", when=armed))
+        mqtt.prepare(bus, "t", direct=False)
+        with Mosquitto(bus, "plugin_opt_store t t") as broker:
+            broker.deliver("t", "fast")
+            armed.touch()
+            broker.deliver("t", "slow")
+            armed.unlink()
+            assert list(dict.fromkeys(values(bus, "t"))) == ["fast", "slow"]

@@ -149,3 +149,32 @@ def test_invalid_options():
         ):
             process = Mosquitto(bus, f"plugin_opt_{line}", leaks=True).launch()
             assert process.wait() > 0 and message in process.err(), (line, process.tail())
+
+
+def test_properties_use_up_no_memory():
+    """Storing properties does not change the memory that Mosquitto counts against its limit.
+
+    Some versions miscount properties by themselves, so a second Mosquitto that stores none of the
+    messages is the reference. Versions 2.0 and 2.1 need different calls to free a property."""
+    count, size = 50, 20000
+    properties = mqtt.sized(b"\3" + string("x" * size))
+
+    def counted_bytes(broker):
+        client = mqtt.Client(broker, version=5)
+        client.properties = properties
+        for _ in range(count):
+            assert client.publish("s/a", "v") == 0
+
+        # The first value is retained, and older. A change of the count is published, and the
+        # memory for this subscription is such a change.
+        watcher = broker.subscribe("$SYS/broker/heap/current")
+        while (packet := watcher.read())[0] & 1:
+            pass
+        return int(packet[1].rpartition(b"current")[2][2:])
+
+    options = PATIENT, "sys_interval 1", "plugin_opt_acks 1"
+    with started_bus("t") as bus:
+        with Mosquitto(bus, *options, STORE) as storing:
+            with Mosquitto(bus, *options, "plugin_opt_store other t", "plugin_opt_name b") as idle:
+                assert abs(counted_bytes(storing) - counted_bytes(idle)) < count * size / 2
+        assert len(values(bus, "t")) == count
