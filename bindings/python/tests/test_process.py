@@ -3,6 +3,7 @@
 
 import signal
 import subprocess
+import sys
 
 from support import BusTest
 
@@ -12,6 +13,43 @@ class ProcessTest(BusTest):
         done = self.run_program(*self.script(code))
         self.assertEqual(done.stderr.count("Traceback"), 0, done.stderr)
         return done.stdout
+
+    def test_each_interpreter_catches_its_errors(self):
+        """mod_wsgi runs each application in a sub-interpreter, with its own copy of the classes."""
+        code = """
+            import sys
+            application = '''if True:
+                import shmbus
+                with shmbus.AdminClient() as admin:
+                    try:
+                        admin.delete_topic("missing")
+                    except shmbus.NotFoundError as error:
+                        assert isinstance(error, shmbus.Error), type(error)
+                        assert error.code is shmbus.ErrorCode.UNKNOWN_TOPIC_OR_PARTITION
+                try:
+                    admin.list_topics()  # this error is raised by Python code
+                except shmbus.Error:
+                    print("caught", flush=True)
+            '''
+            if sys.version_info >= (3, 13):
+                import _interpreters as interpreters
+                second = interpreters.create("legacy")
+            else:
+                import _xxsubinterpreters as interpreters
+                second = interpreters.create(isolated=False)
+            failure = interpreters.run_string(second, application)
+            assert not failure, failure
+            interpreters.destroy(second)
+            exec(application)
+        """
+        self.assertEqual(self.run_script(code), "caught\ncaught\n")
+
+    def test_free_threaded_python_is_rejected(self):
+        code = "import sys; sys.abiflags = 't'; import shmbus"
+        done = subprocess.run(
+            [sys.executable, "-c", code], env=self.environment(), capture_output=True, text=True
+        )
+        self.assertIn("ImportError: shmbus does not support free-threaded Python", done.stderr)
 
     def test_ctrl_c_interrupts_every_kind_of_wait(self):
         """With busd stopped and these timeouts, no call can end by itself within the test."""
