@@ -18,6 +18,7 @@ NEWS = Exchange("news", type="topic")
 
 app = Celery("shop", broker=URL, backend=os.environ.get("RESULTS", f"file://{os.getcwd()}/results"))
 app.conf.update(
+    control_queue_durable="DURABLE_CONTROL" in os.environ,
     beat_schedule={"tick": {"task": "celery_app.echo", "schedule": 0.2, "args": ["tick"]}},
     result_chord_retry_interval=0.1,
     task_queues=[

@@ -16,3 +16,13 @@ del test_two_users  # noqa: F821
 @pytest.fixture(scope="module")
 def python():
     return application.CONDA_PYTHON
+
+
+def test_durable_control_queues(shop):
+    """With control_queue_durable, neither a worker nor a ping leaves a queue behind."""
+    variables = {"DURABLE_CONTROL": "1"}
+    worker = shop.worker("controlled", name="controlled", variables=variables)
+    worker.wait_for_line(r"ready\.")
+    assert shop.sender(variables=variables)("inspect('controlled').ping()")
+    assert worker.stop() == 0, worker.tail()
+    assert "pidbox" not in shop.bus.busctl("topic", "list").stdout

@@ -95,10 +95,12 @@ def test_large_task(site):
 
 
 def test_failed_send(site):
-    """With {site}, a send that fails after the commit does not lose the next task."""
+    """With {site}, a send that fails after the commit raises, as it does outside atomic()."""
     site.bus.busctl("topic", "alter", "django.default", "-c", "max.message.bytes=100000")
-    site.send("enqueue_together('y' * 200000, 'sibling')")
-    site.wait_for("sibling")
+    with pytest.raises(RuntimeError, match="max.message.bytes"):
+        site.send("enqueue_together('earlier sibling', 'y' * 200000, 'later sibling')")
+    site.wait_for("commit of later sibling", "earlier sibling")
+    assert "later sibling" not in site.bus.busctl("consume", "-e", "django.default").stdout
     assert "y" * 200000 not in site.journal()
 
 
