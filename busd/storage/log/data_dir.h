@@ -127,6 +127,9 @@ struct log_manager_options {
  */
 int log_manager_open(const struct log_manager_options *options, struct log_manager **manager);
 
+/** Returns true if no earlier run of busd has used the data directory. */
+bool log_manager_is_new(const struct log_manager *manager);
+
 /** Returns the age clock of the data directory. Borrowed. */
 const struct age_clock *log_manager_age_clock(const struct log_manager *manager);
 

@@ -4,8 +4,11 @@
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/replicas.h"
+#include "text/memory_topic.h"
 
 #include <bus/cluster.h>
+#include <stdlib.h>
+#include <string.h>
 
 static const struct opt_def options[] = {
     {'a', "all", NULL, "include the settings that have default values", OPT_NOTHING},
@@ -61,6 +64,40 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
     return code;
 }
 
+static void
+put_setting(struct ctl *ctl, const char *name, const char *value, bool is_default)
+{
+    out_object(ctl->out, NULL);
+    out_text(ctl->out, "name", name);
+    out_text(ctl->out, "value", ctl_setting_value(ctl, value));
+    out_boolean(ctl->out, "default", is_default);
+    out_end(ctl->out);
+}
+
+/* busd stores only the settings that memory.bytes stands for, so derive it from those. */
+static void
+put_memory_bytes(struct ctl *ctl, const struct bus_settings *settings)
+{
+    int64_t segment = 0, retention = 0;
+    bool is_in_memory = false;
+    struct bus_setting_state state;
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
+        if (!state.value)
+            continue;
+        if (strcmp(state.name, "storage.type") == 0)
+            is_in_memory = strcmp(state.value, "memory") == 0;
+        else if (strcmp(state.name, "segment.bytes") == 0)
+            segment = strtoll(state.value, NULL, 10);
+        else if (strcmp(state.name, "retention.bytes") == 0)
+            retention = strtoll(state.value, NULL, 10);
+    }
+
+    char text[MEMORY_TOPIC_TEXT_BYTES];
+    int64_t bytes = memory_topic_bytes(segment, retention);
+    if (is_in_memory && bytes > 0)
+        put_setting(ctl, BUS_SETTING_MEMORY, memory_topic_format(bytes, text), false);
+}
+
 static int
 put_settings(struct ctl *ctl, struct bus *bus, const char *topic, bool all)
 {
@@ -71,15 +108,10 @@ put_settings(struct ctl *ctl, struct bus *bus, const char *topic, bool all)
         return ctl_fail_bus(ctl, rc, topic);
 
     out_list(ctl->out, "settings");
-    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
-        if (state.is_default && !all)
-            continue;
-        out_object(ctl->out, NULL);
-        out_text(ctl->out, "name", state.name);
-        out_text(ctl->out, "value", ctl_setting_value(ctl, state.value));
-        out_boolean(ctl->out, "default", state.is_default);
-        out_end(ctl->out);
-    }
+    put_memory_bytes(ctl, settings);
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++)
+        if (all || !state.is_default)
+            put_setting(ctl, state.name, state.value, state.is_default);
     out_end(ctl->out);
     bus_settings_free(&settings);
     return CTL_OK;
