@@ -145,6 +145,15 @@ def expect_closed(host, user):
     harness.expect_failure(host.busctl(user, f"apply {host.home}/door.conf"), 1, "not authorized")
 
 
+def wait_for_path(host, user, topic, access, path):
+    row = re.compile(rf"(?m)^ *\d+ +{user} .* {re.escape(topic)} +{access} +{path}\b")
+
+    def clients():
+        return host.bus.busctl("client", "list").stdout
+
+    harness.until(lambda: row.search(clients()), f"{user} to {access} {topic}", detail=clients)
+
+
 def test_guide():
     """The guide shows the files of the example."""
     shown = how_to.files(how_to.read("production"))
@@ -176,8 +185,9 @@ def test_example(host):
         harness.expect_failure(host.busctl(user, line), 1, "not authorized")
 
     # The server takes its requests from shared memory, although it has no direct access.
-    row = re.compile(r"(?m)^.*doord.* door .*\bdirect\b")
-    harness.until(lambda: row.search(host.bus.busctl("client", "list").stdout), "the take page")
+    wait_for_path(host, "doord", "door", "read", "direct")
+    wait_for_path(host, "doord", "door.replies.panel", "write", "direct")
+    wait_for_path(host, "sensor", "readings", "write", "busd")
     assert [program.err() for program in programs] == ["", "", ""]
     host.bus.busctl("health")
 
@@ -187,6 +197,19 @@ def test_example(host):
     panel.until(lambda _: panel.out().count("the door is") > answered, "another reply")
     assert panel.stop() == 0, panel.tail()
     assert host.expect_quiet("shmbus", host.tool, "apply", "--boot", host.home) == ""
+
+
+def test_sole_writer(host):
+    """With the guide's section for a memory topic, its writer appends directly, but cannot read."""
+    text = how_to.sections(how_to.read("production"))["Publishing in shared memory"]
+    path = host.home / "imu.ini"
+    path.write_text("\n".join(re.findall(r"(?m)^    (.*)", text)) + "\n")
+    path.chmod(0o644)
+    host.expect_quiet("shmbus", host.tool, "apply", path)
+
+    host.expect_quiet("sensor", host.tool, "produce", "-X", "direct=require", "imu")
+    assert host.expect_quiet("panel", host.tool, "consume", "-e", "imu") == "7\n"
+    harness.expect_failure(host.busctl("sensor", "consume -e imu"), 1, "not authorized")
 
 
 def test_monitor(host):

@@ -30,10 +30,16 @@ has_replies() {
     [ "$(count_replies)" -ge "$1" ]
 }
 
-# expect_progress: new readings reach the panel, its calls are answered, and no program has failed.
+replies_directly() {
+    [[ $(shmbusctl client list) =~ door\.replies\.panel\ +write\ +direct ]]
+}
+
+# expect_progress: new readings reach the panel, its calls are answered in shared memory by the
+# hardened server, and no program has failed.
 expect_progress() {
     local unit
     wait_until has_replies $(($(count_replies) + 2))
+    wait_until replies_directly
     for unit in "${programs[@]}"; do
         [ "$(systemctl show -P NRestarts "$unit")" = 0 ]
     done

@@ -93,7 +93,8 @@ def delete_memory_topics(busctl):
     """Memory topics are outside the data directory, and would outlast the server."""
     with contextlib.suppress(Failure):
         for line in output(*busctl, "--json", "topic", "list").splitlines():
-            output(*busctl, "topic", "delete", json.loads(line)["topic"], "--yes")
+            with contextlib.suppress(Failure):
+                output(*busctl, "topic", "delete", json.loads(line)["topic"], "--yes")
 
 
 def definition_of(case, column):
