@@ -10,6 +10,13 @@
 #define REPLIES_SUFFIX ".replies"
 #define SERVICE_MEMORY "4m" /* the default BUS_SETTING_MEMORY of each topic */
 
+/*
+ * The item in access.read of SERVICE.replies with which a definition declares the replies shared. A
+ * setting of its own would stop older brokers. It admits no user, because a reader of the replies
+ * also needs a right on the service.
+ */
+#define SHARED_REPLIES_ITEM "group:shmbus-shared-replies"
+
 enum {
     REPLY_TOPIC_BYTES_MAX = 250, /* including the NUL */
     SERVICE_REPLICAS = 3,        /* if that many brokers hold replicas */

@@ -21,6 +21,7 @@ import toolchain
 
 PYTHON = "/usr/bin/python3"  # any user can run this one
 SERVER, WEB, KIOSK = "daemon", "www-data", "nobody"  # every Debian has them
+KIOSK_GROUP = "nogroup"
 NAMELESS = "61234"
 RETAIN_RECORDS = 1026
 BOTH = f"user:{WEB}, user:{KIOSK}"
@@ -184,7 +185,7 @@ def test_user(service, config):
     service.define("*")
     service.serve(config=config)
     for user in WEB, NAMELESS, "root":
-        assert service.call(user) == f"{user} .replies"
+        assert service.call(user) == f"{user} .replies.{user}"
 
     claim = "print(shmbus.Requester(NAME).request('0 -', headers={'bus_user': 'root'}).value())"
     assert service.run(KIOSK, claim) == f"b'{KIOSK}'"
@@ -299,7 +300,9 @@ def test_cluster():
         service.serve(host=second)
         for host in brokers:
             assert service.call(WEB, host=host) == f"{WEB} .replies.{WEB}"
-        assert len(first.partitions(f"{service.name}.replies.{WEB}")[0]["replicas"]) == 3
+            assert service.call("root", host=host) == "root .replies.root"
+        for user in WEB, "root":
+            assert len(first.partitions(f"{service.name}.replies.{user}")[0]["replicas"]) == 3
 
 
 # ---- private replies ---------------------------------------------------------------------------
@@ -344,7 +347,7 @@ def test_private_replies(service):
     assert service.busctl(KIOSK, "consume", "-e", f"{service.name}.replies").stdout.split() == []
 
     for user in NAMELESS, "games":
-        assert service.call(user) == f"{user} .replies"
+        assert service.call(user) == f"{user} .replies.{user}"
 
     service.define(f"user:{WEB}, user:0")
     denied = service.busctl(KIOSK, "consume", "-e", f"{service.name}.replies.{KIOSK}")
@@ -416,12 +419,115 @@ def test_unusual_names(service):
     assert len({name for name in created if re.fullmatch(r"\.replies\.\w{16}", name)}) == 5
 
 
-def test_unlisted_user_keeps_shared_topic(service):
-    """A topic with the name of a user that is not listed does not divert that user's replies."""
+def find_replies(service, user):
+    """Returns the users whose replies `user` can read in any topic of the service."""
+    names = [topic["topic"] for topic in service.bus.json("topic", "list")]
+    topics = [name for name in names if name.startswith(f"{service.name}.")]
+    outputs = (service.busctl(user, "consume", "-e", topic).stdout for topic in topics)
+    return {word for output in outputs for word in output.split()}
+
+
+@pytest.mark.parametrize("callers", ["*", f"group:{KIOSK_GROUP}, group:{WEB}", f"user:{KIOSK}"])
+def test_unlisted_callers(service, callers):
+    """With callers = {callers}, a caller reads no reply to root or to another user."""
+    service.define(callers)
+    service.serve()
+    for user in "root", KIOSK, *([] if callers.startswith("user:") else [WEB]):
+        assert service.call(user).split()[0] == user
+    assert find_replies(service, KIOSK) == {KIOSK}
+
+
+def test_existing_topic_is_closed(service):
+    """An open topic that has the name of a user's private one is closed at its first call."""
     service.define("*")
     service.bus.busctl("topic", "create", f"{service.name}.replies.{WEB}")
     service.serve()
-    assert service.call(WEB) == f"{WEB} .replies"
+    assert service.call(WEB) == f"{WEB} .replies.{WEB}"
+    assert find_replies(service, KIOSK) == set()
+
+
+def test_configured_topic(service):
+    """A requester with the setting reply.topic gets no topic that it would not use."""
+    service.define("*")
+    service.serve()
+    call = "shmbus.Requester(NAME, {'reply.topic': NAME + '.replies'}).request('0 -', timeout=60)"
+    assert service.run(WEB, f"print({call}.topic())") == f"{service.name}.replies"
+    assert f"{service.name}.replies.{WEB}" not in service.bus.busctl("topic", "list").stdout
+
+
+def test_created_topic_follows_definition(service):
+    """A topic that busd has created gets the size and the callers of a later definition."""
+    service.define("*")
+    service.serve()
+    service.call(WEB)
+
+    service.define("*", "memory.bytes = 16m")
+    assert service.call(WEB, size=2 << 20) == f"{WEB} .replies.{WEB}"
+    service.define(f"user:{KIOSK}", "memory.bytes = 16m")
+    assert find_replies(service, WEB) == set()
+
+
+def test_shared_replies(service):
+    """With replies = shared, all callers use one topic, which stays closed to other users."""
+    assert service.define(BOTH, "replies = shared") == [".replies"]
+    service.serve()
+    for user in WEB, "root":
+        assert service.call(user) == f"{user} .replies"
+    assert find_replies(service, KIOSK) == {WEB, "root"}
+    assert find_replies(service, NAMELESS) == set()
+
+    for key in "", "replies = private":
+        service.define(BOTH, key)
+        for user in WEB, "root":
+            assert service.call(user) == f"{user} .replies.{user}"
+        service.define(BOTH, "replies = shared")
+        assert service.call(WEB) == f"{WEB} .replies"
+
+
+def test_first_call_beside_many_quiet_topics():
+    """Empty memory topics that could together fill /dev/shm do not prevent a user's first call."""
+    with harness.Bus() as bus:
+        bus.start()
+        service = Service(bus)
+        service.define("*")
+        service.serve()
+        size = shutil.disk_usage("/dev/shm").total // 8 >> 20
+        bus.busctl("topic", "create", *(f"quiet{i}" for i in range(9)), "--memory", f"{size}m")
+        assert service.call(WEB) == f"{WEB} .replies.{WEB}"
+
+
+def test_no_room_for_a_topic():
+    """If its topic cannot be created, a call fails, and its reply is not shared instead."""
+    with harness.Bus() as bus:
+        bus.start()
+        service = Service(bus)
+        service.define("*")
+        service.serve()
+        bus.busctl("topic", "create", "filler", "-p", 8)
+        bus.busctl("config", "set", "partitions.max=8")
+        failed = service.busctl(WEB, "request", service.name, "0 -")
+        assert failed.returncode == 1 and bus.partitions(service.name)[0]["end_offset"] == 0, failed
+        bus.busd.wait_for_line("partitions.max.*RetainRecords|RetainRecords.*partitions.max")
+
+
+def test_unused_topics_are_deleted():
+    """Of very many reply topics, apply deletes the empty ones that busd has created."""
+    with harness.Bus() as bus:
+        bus.start()
+        service = Service(bus)
+        service.define("*")
+        service.serve()
+        service.call(WEB)
+
+        name = service.name.encode()
+        describe = bytes([0, len(name) + 1]) + name + struct.pack(">iqq", 0, 0, -2) + b"\1\0\1\1"
+        for uid in range(62000, 62064):
+            with service.connect(str(uid)) as client:
+                assert f"replies.{uid}".encode() in client.request(RETAIN_RECORDS, 0, describe).raw
+
+        assert bus.busctl("apply", bus.directory / f"{service.name}.conf").stdout.count("\n") == 64
+        assert find_replies(service, "root") == {WEB}
+        assert service.call("62000") == "62000 .replies.62000"
 
 
 # ---- one caller cannot stop another ------------------------------------------------------------

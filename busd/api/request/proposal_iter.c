@@ -226,7 +226,7 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     rc = check_settings(record, &delta);
     if (rc == 0)
         rc = offsets_topic_check_record(image, record);
-    if (rc == 0)
+    if (rc == 0 && !iter->is_uncharged)
         rc = setting_limits_reserve(r, &delta, &reservation);
     if (rc == 0 && iter->validate_only)
         finish_item(r, index, 0, &delta);

@@ -62,7 +62,8 @@ struct proposal_iter {
     /* Several items may be pending, and share flushes. finish() is then called in any order, and
      * must not return PROPOSAL_AGAIN. */
     bool are_independent;
-    void *context; /* for the handler; see proposal_iter_context() */
+    bool is_uncharged; /* the client does not choose the settings; see setting_limits.h */
+    void *context;     /* for the handler; see proposal_iter_context() */
 
     int32_t index; /* of the next item to prepare */
     int64_t started_ms;

@@ -474,6 +474,8 @@ BAD_SECTIONS = (
     ("[topic bad]\nretention.ms 1w", "expected [KIND NAME] or KEY = VALUE"),
     ('[topic bad]\nreaders = user:"CN=a', "expected user:NAME"),
     ("[service bad]\nmax.message.bytes = 8m\nservers = *", "set memory.bytes"),
+    ("[service bad]\nreplies = public\nservers = *", "expected private or shared"),
+    ("[topic bad]\nreplies = shared", "has no key"),
     ("[group bad]\nmembers = group:0", "list each user"),
     ("\n[group bad]", "add members"),
     ("\n[group *]\nmembers = user:1", "cannot be a pattern"),

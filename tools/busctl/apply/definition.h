@@ -13,6 +13,7 @@
 /* The keys that are neither roles nor settings of busd, besides BUS_SETTING_MEMORY. */
 #define KEY_PARTITIONS "partitions"
 #define KEY_REPLICAS "replicas"
+#define KEY_REPLIES "replies"
 #define KEY_TOPIC "topic"
 #define KEY_TTL "ttl"
 
@@ -23,7 +24,8 @@ enum user_set {
     USERS_SENDING,   /* writers or callers */
     USERS_RECEIVING, /* readers, workers, servers, members or holders */
     USERS_DIRECT,
-    USERS_BOTH, /* the union of the first two */
+    USERS_BOTH,    /* the union of the first two */
+    USERS_REPLIES, /* the readers of a reply topic */
     USER_SETS,
 };
 
@@ -55,6 +57,8 @@ struct definition {
     const char *members;
     bool omits_members; /* no line of such a section lists a user */
 
+    const struct section_entry *replies; /* borrowed; the valid key of a service, or NULL */
+
     struct definition_mistake *mistakes; /* owned */
     size_t mistake_count;
 };
@@ -82,6 +86,9 @@ const char *definition_members_key(const struct definition *definition);
 
 /** Returns true for a key that is a setting of a queue's group, not of its topic. */
 bool definition_is_group_key(const char *name);
+
+/** Returns true for a service with `replies = shared`. */
+bool definition_shares_replies(const struct definition *definition);
 
 /** Returns the key `name`, or NULL if the section lacks it. */
 const struct definition_key *definition_find(const struct definition *definition, const char *name);
