@@ -101,25 +101,26 @@ def use_and_restart(bus, start):
     restarts busd. start() starts busd and returns its PID namespace."""
     namespace = start()
     bus.busctl("topic", "create", "t")
+    bus.busctl("topic", "create", "stamped", "-c", "message.timestamp.type=LogAppendTime")
     with children_in(namespace):
         direct = client(bus, "produce", 1, "direct=require")
     with children_in(pid_namespace(bus)):
-        indirect = client(bus, "produce", 2)
+        foreign = client(bus, "produce", 2)
         consumer = client(bus, "consume", 3)
         busctl = harness.BUILD / "tools/busctl/busctl"  # finds the socket at its default path
-        arguments = busctl, "produce", "-X", "direct=require", "t"
+        arguments = busctl, "produce", "-X", "direct=require", "stamped"
         refused = bus.run(*arguments, stdin="x\n", preexec=container(bus))
     harness.expect_failure(refused, 1, "PID namespace")
-    assert "rw-s" in segment_mappings(direct) and "rw-s" not in segment_mappings(indirect)
+    assert "rw-s" in segment_mappings(direct) and "rw-s" in segment_mappings(foreign)
     assert segment_mappings(consumer) == {"r--s"}, segment_mappings(consumer)
 
     assert bus.stop() == 0, bus.busd.tail()
     start()
-    for worker, word in (direct, "ack"), (indirect, "ack"), (consumer, "read"):
+    for worker, word in (direct, "ack"), (foreign, "ack"), (consumer, "read"):
         worker.wait_for_lines(word, 10)
-    for worker in direct, indirect, consumer:
+    for worker in direct, foreign, consumer:
         assert worker.stop() == 0, worker.tail()
-    history.expect_valid([direct, indirect], bus.read_all("t"), [consumer])
+    history.expect_valid([direct, foreign], bus.read_all("t"), [consumer])
 
 
 def test_busd_on_the_host():

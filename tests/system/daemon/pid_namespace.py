@@ -1,17 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A producer in another PID namespace writes via the broker, but still reads directly.
+"""A process in another PID namespace writes and reads directly.
 
-The append lock identifies its owner only by thread id, and thread ids are not unique across
-namespaces."""
+Thread ids are not unique across namespaces, so such a writer is foreign; see libbus/shm/lock.h."""
 
 import pathlib
+import struct
 import subprocess
 
 import harness
 import history
+import programs
 import pytest
+from programs import PANEL, SENSOR, Program
 
 IN_NEW_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]
+TRUST = f"direct = user:{SENSOR}"
+APPEND_LOCK_AT, FUTEX_WAITERS = 128, 1 << 31
 
 
 def skip_reason():
@@ -52,9 +56,8 @@ def test_writer_in_other_namespace():
         )
         local.wait_for_lines("ack", 20)
         isolated.wait_for_lines("ack", 20)
-        assert maps_for_writing(local.pid), "the test cannot detect writable mappings"
         pid = child_of(isolated)
-        assert not maps_for_writing(pid)
+        assert maps_for_writing(local.pid) and maps_for_writing(pid)
         assert local.stop() == 0, local.tail()
         harness.os.kill(pid, harness.signal.SIGTERM)
         assert isolated.wait() == 0, isolated.tail()
@@ -63,3 +66,58 @@ def test_writer_in_other_namespace():
         assert reader.wait() == 0 and reader.count("read") == 20, reader.tail()
         history.expect_valid([local, isolated], bus.read_all("t"), min_acked=40)
         assert bus.stop() == 0, bus.busd.tail()
+
+
+def with_programs(test):
+    for mark in programs.NEEDS:
+        test = mark(test)
+    return test
+
+
+@with_programs
+def test_flush_without_busd(bus):
+    """A trusted writer in a container appends to the disk, and flushes, without busd."""
+    bus.start()
+    programs.define(bus, programs.topic(TRUST, memory=None))
+    writer = Program(bus, SENSOR, container=True)
+    writer.send("first")
+    with bus.paused():
+        writer.send("paused")
+    assert Program(bus, PANEL).read("paused") == ["first", "paused"]
+
+
+@with_programs
+def test_append_time(bus):
+    """With LogAppendTime, a trusted writer in a container stays via busd, and is shown why."""
+    bus.start()
+    programs.define(bus, programs.topic(TRUST, "message.timestamp.type = LogAppendTime"))
+    writer = Program(bus, SENSOR, container=True)
+    writer.send("x")
+    [(path, reason)] = writer.listed()
+    assert path == "busd" and "PID namespace" in reason and not writer.files()
+
+
+@with_programs
+def test_dead_namesake():
+    """A waiter that is killed does not free the lock of a thread with its id in another container."""
+    with harness.Bus(settings={"append.lock.timeout.ms": 60000}) as bus:
+        bus.start()
+        programs.define(bus, programs.topic(TRUST))
+        holder, waiter = [Program(bus, SENSOR, True, {"direct": "require"}) for _ in range(2)]
+        for writer in holder, waiter:
+            writer.send("first")
+            assert writer.run("threading.get_native_id()") == 1
+        [page] = holder.files(".ctl")
+
+        def lock_word():
+            return struct.unpack_from("I", page.read_bytes(), APPEND_LOCK_AT)[0]
+
+        holder.run("loan = p.loan('t', 4); loan.value[:] = b'loan'")
+        held = lock_word()
+        waiter.begin("while True: p.loan('t', 4).abort()")
+        harness.until(lambda: lock_word() == held | FUTEX_WAITERS, "the waiter")
+        waiter.kill()
+
+        assert lock_word() == held | FUTEX_WAITERS
+        holder.run("loan.commit()")
+        assert Program(bus, PANEL).read("loan") == ["first", "first", "loan"]

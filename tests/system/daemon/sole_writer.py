@@ -1,0 +1,243 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The sole writer of a memory topic appends directly, without being trusted; see
+docs/design/direct-writes.md. unasked_writer.py tests that it is not worse off for that."""
+
+import os
+
+import harness
+import programs
+import pytest
+from programs import OTHER, PANEL, SENSOR, Program, define, topic
+
+pytestmark = programs.NEEDS
+
+FRAME_BYTES = 300_000  # more than a reader copies at once
+
+
+@pytest.fixture
+def bus():
+    with harness.Bus() as own:
+        own.start()
+        yield own
+
+
+@pytest.mark.parametrize("place", ["host", "container"])
+def test_appends_without_busd(bus, place):
+    """A sole writer needs no busd for a record, also after a restart of that: {place}."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR, container=place == "container")
+    sensor.send("first")
+    with bus.paused():
+        sensor.send("paused")
+    assert sensor.listed() == [("direct", None)]
+
+    bus.kill()
+    bus.start()
+    sensor.send("restarted")
+    assert sensor.path() == "direct"
+    assert Program(bus, PANEL).read("restarted") == ["first", "paused", "restarted"]
+
+
+def test_reasons(bus):
+    """Any other writer gets no file, and both it and `client list` learn what would change that."""
+    topics = {
+        "storage.type=memory": topic(name="a", memory=None),
+        "name only this user": topic(name="b", writers=f"user:{SENSOR}, user:{OTHER}"),
+        "sole writer": topic(name="c", writers="*"),
+        "leave access.direct unset": topic(f"direct = user:{OTHER}", name="d"),
+        "use CreateTime": topic("message.timestamp.type = LogAppendTime", name="e"),
+        "flush.messages": topic("flush.messages = 1", name="f"),
+        "requests of a service": (
+            f"[service g]\nservers = user:{PANEL}\ncallers = user:{SENSOR}\nmemory.bytes = 4m\n"
+        ),
+    }
+    define(bus, "".join(topics.values()))
+    sensor = Program(bus, SENSOR)
+    for name in "abcdefg":
+        sensor.send("x", topic=name)
+    assert not sensor.files("-0/")
+
+    for name, words, (path, reason) in zip("abcdefg", topics, sensor.listed(), strict=True):
+        assert path == "busd" and words in reason, name
+        assert sensor.run(f"p.path({name!r}, 0).reason") == reason
+    assert "use CreateTime" in bus.busctl("client", "list").stdout
+
+
+@pytest.mark.parametrize(
+    "setting, words", [("compression.type", "compression.type=none"), ("direct", "direct=never")]
+)
+def test_reason_in_producer(bus, setting, words):
+    """`client list` names a setting of the producer that keeps it via busd: {setting}."""
+    define(bus, topic())
+    value = "never" if setting == "direct" else "zstd"
+    sensor = Program(bus, SENSOR, settings={setting: value})
+    sensor.send("x", size=1000)
+    [(path, reason)] = sensor.listed()
+    assert path == "busd" and words in reason
+    assert Program(bus, PANEL).read("x") == ["x"]
+
+
+@pytest.mark.parametrize("setting", ["topic.access.direct=", "quota.producer.default=1000000"])
+def test_broker_setting(bus, setting):
+    """A setting of the broker takes the files from a running writer: {setting}."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR)
+    sensor.send("direct")
+    assert sensor.files()
+
+    bus.busctl("config", "set", setting)
+    sensor.send("via busd")
+    [(path, reason)] = sensor.listed()
+    assert path == "busd" and setting.split("=")[0] in reason
+    assert Program(bus, PANEL).read("via busd") == ["direct", "via busd"]
+
+
+@pytest.mark.parametrize("way", ["direct=require", "direct=never"])
+def test_gets_no_record_of_root(bus, way):
+    """Root's record goes to a file that the writer does not have: {way}."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR)
+    sensor.send("before")
+    files = [open(path, "rb") for path in sensor.files()]
+
+    bus.busctl("produce", "-X", way, "t", stdin="secret\n")
+    sensor.send("after")
+    contents = [file.read() for file in files] + [path.read_bytes() for path in sensor.files()]
+    assert any(b"before" in content for content in contents)
+    assert not any(b"secret" in content for content in contents)
+    assert Program(bus, PANEL).read("after") == ["before", "secret", "after"]
+
+
+def test_replaced_writer(bus):
+    """A writer and its successor share no file, and the first one can harm only older records."""
+    define(bus, topic())
+    sensor, other = Program(bus, SENSOR), Program(bus, OTHER)
+    sensor.send("former")
+    define(bus, topic(writers=f"user:{OTHER}"))
+    other.send("later")
+
+    assert other.path() == "direct"
+    assert not any(b"former" in path.read_bytes() for path in other.files())
+    assert not any(b"later" in path.read_bytes() for path in sensor.files())
+
+    sensor.overwrite(b"former", b"forged")
+    assert Program(bus, PANEL).read("later") == ["later"]
+    sensor.begin("p.send('t', 'revoked')")
+    assert "TOPIC_AUTHORIZATION_FAILED" in sensor.result()[1]
+
+
+@pytest.mark.parametrize("size", [16, FRAME_BYTES])
+def test_only_its_records_are_copied(bus, size):
+    """A record stays as a reader got it. That of a trusted writer is read in place: {size}."""
+    seen = {}
+    panel = Program(bus, PANEL)
+    for trust in "", f"direct = user:{SENSOR}":
+        define(bus, topic(trust, memory="16m"))
+        sensor = Program(bus, SENSOR)
+        sensor.send("original", size=size)
+        panel.run("consumer = open_consumer('t'); record = consumer.poll(60)")
+        sensor.overwrite(b"original", b"modified")
+        seen[bool(trust)] = panel.run("bytes(record.value()[:8]).decode()")
+        bus.busctl("topic", "delete", "--yes", "t")
+    assert seen == {False: "original", True: "modified"}
+
+
+@pytest.mark.parametrize("size", [16, FRAME_BYTES])
+@pytest.mark.parametrize("reader", ["libbus", "Fetch"])
+def test_corrupt_batch_is_dropped(bus, size, reader):
+    """Readers pass a batch that its writer has overwritten, without an error: {reader}, {size}."""
+    define(bus, topic(memory="16m"))
+    sensor = Program(bus, SENSOR)
+    sensor.run(f"p.send('t', bytes({size}) + b'tail')")
+    sensor.send("intact", size=size)
+    sensor.overwrite(b"tail", b"oops")
+
+    if reader == "libbus":
+        assert Program(bus, PANEL).read("intact") == ["intact"]
+    else:
+        assert bus.busctl("consume", "-e", "-X", "direct=never", "t").stdout.split() == ["intact"]
+    bus.busd.wait_for_line("t-0: its sole writer has stored an invalid batch")
+    sensor.send("next")
+    assert Program(bus, PANEL).read("next") == ["intact", "next"]
+
+
+def test_overwritten_control_page(bus):
+    """After a writer has overwritten its control page, the topic goes on via busd."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR)
+    sensor.send("before")
+    [page] = sensor.files(".ctl")
+    with open(page, "r+b") as file:
+        file.write(b"\xff" * 4096)
+    sensor.kill()
+
+    bus.busd.wait_for_line("is corrupt")
+    Program(bus, SENSOR).send("after")
+    assert Program(bus, PANEL).read("after")[-1] == "after"
+
+
+def test_truncation_kills_no_reader(bus):
+    """A thread that blocks all signals survives a truncated segment, whichever thread mapped it."""
+    define(bus, topic())
+    sensor, panel = Program(bus, SENSOR), Program(bus, PANEL)
+    sensor.send("first")
+    panel.run("consumer = open_consumer('t'); receive(consumer, 'first')")
+    sensor.send(*["lost"] * 20, size=1000)
+    for path in sensor.files():
+        os.truncate(path, 0)
+    sensor.kill()
+
+    assert panel.run("in_deaf_thread(lambda: consumer.consume(100, 0.1))") == []
+    Program(bus, SENSOR).send("after")
+    assert panel.run("receive(consumer, 'after')") == ["after"]
+
+
+def test_enlarged_file(bus):
+    """busd truncates a segment that its writer has enlarged, and keeps the records."""
+    define(bus, topic(memory="256k"))
+    sensor = Program(bus, SENSOR)
+    sensor.send("kept")
+    path = sensor.files()[0]
+    os.truncate(path, 64 << 20)
+
+    harness.until(lambda: path.stat().st_size < 1 << 20, "the truncation")
+    assert Program(bus, PANEL).read("kept") == ["kept"]
+
+
+def test_needs_no_disk():
+    """Solo generations start and end while each flush of the disk fails, and outlast busd."""
+    with harness.Bus() as bus:
+        fails = bus.directory / "fails"
+        rules = ";".join(f"before:{call}@{bus.data}:1+:EIO" for call in ("fsync", "fdatasync"))
+        bus.start(env=bus.environment(fault=rules, when=fails))
+        define(bus, topic())
+        sensor = Program(bus, SENSOR, settings={"enable.idempotence": "false"})
+
+        fails.touch()
+        sensor.send("solo")
+        assert sensor.path() == "direct"
+        bus.busctl("produce", "-X", "enable.idempotence=false", "t", stdin="root\n")
+        sensor.send("shared")
+
+        bus.kill()
+        bus.start()
+        sensor.send("restarted")
+        assert Program(bus, PANEL).read("restarted") == ["solo", "root", "shared", "restarted"]
+
+
+def test_replies(bus):
+    """The only server of a service writes its replies directly, and callers have only their own."""
+    define(bus, f"[service s]\nservers = user:{SENSOR}\ncallers = user:{PANEL}, user:{OTHER}\n")
+    server = Program(bus, SENSOR)
+    server.run("serve = lambda: shmbus.Server('s').run(lambda request: f'for {request.user()}')")
+    server.run("threading.Thread(target=serve, daemon=True).start()")
+
+    callers = {uid: Program(bus, uid) for uid in (PANEL, OTHER)}
+    for uid, caller in callers.items():
+        caller.run("requester = shmbus.Requester('s')")
+        assert caller.run("requester.request('x', timeout=60).value().decode()") == f"for {uid}"
+        assert server.files(f"/s.replies.{uid}-0/")
+
+    files = callers[PANEL].files("-0/", mode="s")
+    assert files and not any(f"for {OTHER}".encode() in path.read_bytes() for path in files)
+    assert not callers[PANEL].files("-0/")

@@ -1,0 +1,117 @@
+# SPDX-License-Identifier: Apache-2.0
+"""A sole writer, or one in a container, has not requested direct access. Neither it nor its readers
+may be worse off than via busd; see docs/design/direct-writes.md."""
+
+import harness
+import programs
+import pytest
+from programs import PANEL, SENSOR, Program, define, topic
+
+pytestmark = programs.NEEDS
+
+KINDS = pytest.mark.parametrize("kind", ["sole", "trusted in a container"])
+
+
+@pytest.fixture
+def bus():
+    with harness.Bus() as own:
+        own.start()
+        yield own
+
+
+def start_writer(bus, kind, memory="4m"):
+    """Returns a writer of the topic t, which has sent only to another topic so far."""
+    trust = "" if kind == "sole" else f"direct = user:{SENSOR}"
+    define(bus, topic(trust, memory=memory) + topic(name="shared", writers="*"))
+    writer = Program(bus, SENSOR, container=kind != "sole")
+    writer.send("x", topic="shared")
+    return writer
+
+
+@KINDS
+@pytest.mark.parametrize("lack", ["use_up_descriptors()", "limit_address_space(4 << 20)"])
+def test_cannot_map(bus, kind, lack):
+    """A writer that cannot map the log sends via busd, and `client list` says so: {kind}, {lack}."""
+    writer = start_writer(bus, kind, memory="256m")
+    writer.run(lack)
+    writer.send("first", "second")
+
+    assert Program(bus, PANEL).read("second") == ["first", "second"]
+    [_, (path, reason)] = writer.listed()
+    assert path == "busd" and "could not map the log" in reason
+
+
+@KINDS
+def test_cannot_map_later(bus, kind):
+    """A direct writer that gets no descriptor for its next segment loses no record: {kind}."""
+    writer = start_writer(bus, kind)
+    writer.send("first")
+    assert writer.path() == "direct"
+
+    writer.run("use_up_descriptors()")
+    values = [str(number) for number in range(100)]
+    writer.send(*values, size=30_000)
+    assert writer.path() != "direct"
+    assert Program(bus, PANEL).read("99") == ["first", *values]
+
+
+@KINDS
+def test_loans(bus, kind):
+    """Open loans hold up neither each other nor another process: {kind}."""
+    writer = start_writer(bus, kind)
+    writer.send("first")
+    writer.run("a, b = p.loan('t', 1), p.loan('t', 1); a.value[:] = b'a'; b.value[:] = b'b'")
+    Program(bus, SENSOR).send("between")
+
+    with bus.paused():
+        writer.run("b.commit(); a.commit()")
+    assert Program(bus, PANEL).read("a") == ["first", "between", "b", "a"]
+
+
+def test_busd_is_down(bus):
+    """A sole writer on the host, or with direct=require, goes on while busd is down."""
+    define(bus, topic())
+    host = Program(bus, SENSOR)
+    asks = Program(bus, SENSOR, container=True, settings={"direct": "require"})
+    host.send("1")
+    asks.send("2")
+
+    bus.kill()
+    host.send("3")
+    asks.send("4")
+    bus.start()
+    assert Program(bus, PANEL).read("4") == ["1", "2", "3", "4"]
+
+
+@KINDS
+def test_container_waits_for_busd(bus, kind):
+    """A writer in a container loses no record if busd returns with an empty /dev/shm: {kind}."""
+    define(bus, topic("" if kind == "sole" else f"direct = user:{SENSOR}"))
+    writer = Program(bus, SENSOR, container=True)
+    writer.send("lost with the memory")
+    assert writer.path() == "direct"
+
+    sockets = writer.sockets()
+    assert bus.stop() == 0
+    harness.until(lambda: sockets - writer.sockets(), "the end of the connection")
+    writer.run("p.produce('t', 'waited'); p.flush(0.1)")
+    bus.remove_shared_memory()
+    bus.start()
+
+    writer.send("after")
+    assert Program(bus, PANEL).read("after") == ["waited", "after"]
+
+
+def test_held_records(bus):
+    """A reader that keeps small records of a sole writer does not keep a large buffer for each."""
+    define(bus, topic())
+    sensor, panel = Program(bus, SENSOR), Program(bus, PANEL)
+    sensor.send(*["x"] * 1001, size=100)
+    panel.run("consumer = open_consumer('t'); kept = [consumer.consume(1, 60)]")
+
+    before = panel.run("address_space()")
+    assert (
+        panel.run("[kept.extend(consumer.consume(1, 60)) for _ in range(1000)] and len(kept)")
+        == 1001
+    )
+    assert panel.run("address_space()") - before < 16 << 20
