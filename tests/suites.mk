@@ -40,6 +40,7 @@ check-quick:
 # pattern run a second time in that way: NAME.no-direct runs NAME.py with SHMBUS_DIRECT=no.
 NO_DIRECT_TESTS = \
 	bindings/python/tests/output/test_progress.no-direct \
+	bindings/python/tests/pubsub/test_flow.no-direct \
 	bindings/python/tests/pubsub/test_pubsub.no-direct \
 	bindings/python/tests/test_asyncio.no-direct \
 	bindings/python/tests/test_close.no-direct \

@@ -71,8 +71,12 @@ class PublisherTest(PubSubTest):
 
     def test_another_storage_is_a_declaration(self):
         self.publisher(self.missing)
-        with self.warns("is not as declared.*topic alter"):
-            self.publisher(self.missing, storage="64m")
+        with self.warns():
+            self.publisher(self.missing, storage="16m")
+        with self.warns("memory.bytes"):
+            self.publisher(self.missing, storage="8m")
+        self.assertEqual(self.storage_of(self.missing), ("memory", 4))
+
         with self.raises("TOPIC_ALREADY_EXISTS", "storage.type"):
             self.publisher(self.missing, storage="disk")
 
@@ -109,6 +113,11 @@ class PublisherTest(PubSubTest):
                 self.expect(subscriber, "hello")
 
     def test_a_queue_in_memory_warns_once_and_a_server_does_not(self):
+        self.publish(f"{self.missing}.published", "1")
+        with self.assertRaisesRegex(shmbus.Error, "queue create.*storage.type=memory"):
+            shmbus.Queue(f"{self.missing}.published", self.config())
+
+        self.bus.busctl("queue", "create", self.missing, "-c", "storage.type=memory")
         self.publish(self.missing, "1")
         with self.warns("do not survive a reboot"), shmbus.Queue(
             self.missing, self.config()
@@ -202,6 +211,26 @@ class SubscriberTest(PubSubTest):
         self.publish(other, "wanted")
         self.expect(subscriber, "wanted")
 
+    def test_names_are_a_set_and_a_failure_adds_none(self):
+        other = self.create_topic()
+        subscriber = self.subscriber(self.topic, self.topic)
+        subscriber.subscribe(self.topic, other, other)
+        self.publish(other, "once")
+        self.expect(subscriber, "once")
+
+        subscriber.unsubscribe(other)
+        self.assertRaises(ValueError, subscriber.subscribe, other, "^~(")
+        self.publish(other, "unwanted")
+        self.publish(self.topic, "a")
+        self.expect(subscriber, "a")
+        self.assertIsNone(subscriber.poll(0))
+
+    def test_only_a_subscriber_adds_and_removes_names(self):
+        native = self.reader()._native
+        for function in native.assign_add, native.assign_remove:
+            with self.raises("WRONG_STATE", "assign.start"):
+                function((self.topic,))
+
     def test_a_single_partition_keeps_its_position_too(self):
         consumer = self.consumer({"assign.start": "new"})
         consumer.assign([self.at()])
@@ -225,6 +254,14 @@ class SubscriberTest(PubSubTest):
 
         subscriber.subscribe(self.create_topic())
         self.expect(subscriber, "b", "c")
+
+        # But not that of a topic which was dropped in between.
+        self.publish(self.topic, "d")
+        harness.until(lambda: consumer._native.poll_ahead(consumer._on_event, 1), "a message")
+        subscriber.unsubscribe(self.topic)
+        subscriber.subscribe(self.topic)
+        self.publish(self.topic, "e")
+        self.expect(subscriber, "e")
 
     def test_only_deleted_messages_are_lost_and_they_are_logged(self):
         behind = self.subscriber(self.topic)

@@ -1,0 +1,74 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Counts the system calls of a subscriber that awaits a topic, or adds a name."""
+
+import pathlib
+import re
+import shutil
+import subprocess
+import sys
+import unittest
+
+sys.path.insert(0, str(pathlib.Path(__file__).parent))
+from test_pubsub import PubSubTest, harness  # noqa: E402
+
+
+@unittest.skipUnless(shutil.which("strace"), harness.not_installed("strace"))
+class CostTest(PubSubTest):
+    def start_traced(self, code, *options):
+        """Starts a script. The trace of its main thread is the error output of the process."""
+        env = harness.without_leak_check(self.environment())
+        command = ["strace", *options, *self.script(code)]
+        process = self.bus.spawn(command, "traced", env=env, stdin=subprocess.PIPE)
+        self.addCleanup(process.popen.stdin.close)
+        return process
+
+    def test_a_new_topic_wakes_only_a_subscriber_that_awaits_one(self):
+        code = """
+            with shmbus.Subscriber({!r}) as subscriber:
+                print("ready", flush=True)
+                print(subscriber.poll().value(), flush=True)
+        """
+        names = self.missing, f"^{self.missing}", self.topic
+        *awaiting, served = (
+            self.start_traced(code.format(name), "-e", "trace=futex_waitv") for name in names
+        )
+        for process in *awaiting, served:
+            process.wait_for_line("ready")
+
+        # A sleep that a wake-up ends returns an index. A single change may come between two sleeps.
+        def count_wakeups(process):
+            return len(re.findall(r"(?m)\) += \d+$", process.err()))
+
+        def are_woken():
+            self.create_topic()
+            return all(count_wakeups(process) >= 3 for process in awaiting)
+
+        harness.until(are_woken, "the wake-ups", detail=awaiting[0].tail)
+        self.assertEqual(count_wakeups(served), 0)
+
+        self.publish(self.missing, "first")
+        self.publish(self.topic, "first")
+        for process in *awaiting, served:
+            self.assertEqual((process.wait(), process.lines()[1:]), (0, ["b'first'"]))
+
+    def test_a_name_costs_the_same_among_many(self):
+        # The subscriber polls, because a call could also leave its work to the next poll. The
+        # function under subscribe() runs on the main thread, which is the one that is traced.
+        code = """
+            import os
+            with shmbus.Subscriber(topic) as subscriber:
+                for number in range(100, 400):
+                    os.write(1, b".")
+                    subscriber._consumer._native.assign_add((f"{topic}.{number}",))
+                    subscriber.poll(0)
+        """
+        process = self.start_traced(code, "-s", "1", "-e", "trace=write,sendmsg,sendto")
+        self.assertEqual(process.wait(), 0, process.tail())
+
+        steps = process.err().split('write(1, ".", 1)')[1:-1]
+        sent = [sum(map(int, re.findall(r"(?m)^send.* = (\d+)$", step))) for step in steps]
+
+        # The median leaves out the steps that have also sent a periodic report.
+        early, late = (sorted(part)[len(part) // 2] for part in (sent[:20], sent[-20:]))
+        self.assertGreater(early, 0)
+        self.assertEqual(early, late)
