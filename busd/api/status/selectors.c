@@ -38,37 +38,45 @@ selectors_clear(struct selectors *selectors)
     *selectors = (struct selectors){0};
 }
 
-static int
-compare_subscribers(const void *left, const void *right)
+/* Inserts a selector after those of its subscriber, usually at the end. The array must have room.
+ */
+static void
+insert_selector(struct selectors *selectors, struct selector selector)
 {
-    const struct selector *a = left, *b = right;
-    return (a->subscriber_id > b->subscriber_id) - (a->subscriber_id < b->subscriber_id);
+    size_t at = selectors->count++;
+    for (; at > 0 && selectors->items[at - 1].subscriber_id > selector.subscriber_id; at--)
+        selectors->items[at] = selectors->items[at - 1];
+    selectors->items[at] = selector;
 }
 
 void
-selectors_set(struct selectors *selectors, const struct report_positions_request *report)
+selectors_add(struct selectors *selectors, const struct report_positions_request *report)
 {
-    selectors_clear(selectors);
-    int32_t count = min_i32(report->selectors_count, SELECTORS_MAX);
-    if (count <= 0 || !(selectors->items = calloc((size_t)count, sizeof *selectors->items)))
+    int32_t count = min_i32(report->selectors_count, SELECTORS_MAX - (int32_t)selectors->count);
+    if (count <= 0)
         return;
+    struct selector *items =
+        realloc(selectors->items, (selectors->count + (size_t)count) * sizeof *items);
+    if (!items)
+        return;
+    selectors->items = items;
 
-    size_t total_bytes = 0;
-    int patterns = 0;
     for (int32_t i = 0; i < count; i++) {
         const struct report_positions_request_selector *reported = &report->selectors[i];
         size_t bytes = strlen(reported->text);
-        if (bytes > TEXT_BYTES_MAX || (total_bytes += bytes) > TOTAL_BYTES_MAX)
-            continue;
-        if (topic_is_pattern(reported->text) && ++patterns > PATTERNS_MAX)
+        bool is_pattern = topic_is_pattern(reported->text);
+        if (bytes > TEXT_BYTES_MAX || selectors->total_bytes + bytes > TOTAL_BYTES_MAX ||
+            (is_pattern && selectors->pattern_count == PATTERNS_MAX))
             continue;
 
         char *text = strdup(reported->text);
-        if (text)
-            selectors->items[selectors->count++] =
-                (struct selector){reported->subscriber_id, text, NULL, reported->needs_all};
+        if (!text)
+            continue;
+        insert_selector(
+            selectors, (struct selector){reported->subscriber_id, text, NULL, reported->needs_all});
+        selectors->pattern_count += is_pattern;
+        selectors->total_bytes += bytes;
     }
-    qsort(selectors->items, selectors->count, sizeof *selectors->items, compare_subscribers);
 }
 
 static bool

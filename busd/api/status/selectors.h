@@ -18,13 +18,14 @@ struct selector;
 struct selectors {
     struct selector *items; /* owned; ordered by subscriber */
     size_t count;
+    size_t pattern_count, total_bytes;
 };
 
 /**
- * Replaces the selectors with those of a report. Omits the ones that exceed the limits of a
+ * Adds the selectors of a report. Omits the ones that exceed the limits of a
  * session, or for which there is no memory.
  */
-void selectors_set(struct selectors *selectors, const struct report_positions_request *report);
+void selectors_add(struct selectors *selectors, const struct report_positions_request *report);
 
 /** Frees the selectors, and leaves the set empty. */
 void selectors_clear(struct selectors *selectors);

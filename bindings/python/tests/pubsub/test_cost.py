@@ -35,15 +35,19 @@ class CostTest(PubSubTest):
         for process in *awaiting, served:
             process.wait_for_line("ready")
 
-        # A sleep that a wake-up ends returns an index. A single change may come between two sleeps.
         def count_wakeups(process):
+            """A sleep that a wake-up has ended returns an index, and any other an error."""
             return len(re.findall(r"(?m)\) += \d+$", process.err()))
 
-        def are_woken():
-            self.create_topic()
-            return all(count_wakeups(process) >= 3 for process in awaiting)
+        def is_woken(process):
+            # A subscriber sleeps on two words of its own, and between its pauses on the metadata.
+            # Changes without a gap would keep it pausing.
+            if re.search(r"\], 3, .*\Z", process.err()):
+                self.create_topic()
+            return count_wakeups(process) > 0
 
-        harness.until(are_woken, "the wake-ups", detail=awaiting[0].tail)
+        for process in awaiting:
+            harness.until(lambda: is_woken(process), "a wake-up", detail=process.tail)
         self.assertEqual(count_wakeups(served), 0)
 
         self.publish(self.missing, "first")

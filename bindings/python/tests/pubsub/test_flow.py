@@ -42,10 +42,10 @@ class LossTest(PubSubTest):
             publisher.publish(PIECE)
 
         self.assertEqual(slow.lost_messages(), 0)
-        with self.warns("skipped offsets"):
+        with self.warns("skipped offsets"), slow:
             first = slow.poll(TIMEOUT).offset()
-        self.assertGreater(first, 0)
-        self.assertEqual(slow.lost_messages(), first)
+            self.assertGreater(first, 0)
+            self.assertEqual(slow.lost_messages(), first)
 
         self.assertEqual(latest.poll(TIMEOUT).offset(), 49)
         self.assertEqual(latest.lost_messages(), 0)
@@ -55,7 +55,7 @@ class LossTest(PubSubTest):
         self.publish(self.topic, *"abc")
         self.admin.delete_records(self.topic, 0, 2)
 
-        with self.warns("skipped offsets"):
+        with self.warns("skipped offsets"), subscriber:
             loop = in_thread(list, subscriber)
             harness.until(lambda: subscriber.lost_messages() == 2, "the count")
             subscriber.stop()
