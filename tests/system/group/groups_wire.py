@@ -105,6 +105,27 @@ def test_dies_while_joining(bus):
     complete_rebalance(members)
 
 
+def test_added_partition_without_offsets(bus):
+    """A group without offsets starts a new topic at 0, until a member joins while no other runs."""
+    first, second, successor = (Member(bus, name, topic="new") for name in "abc")
+    first.start_join()
+    complete_rebalance([first])
+    bus.busctl("topic", "create", "new")
+    bus.busctl("produce", "new", stdin="record\n")
+
+    second.start_join()
+    rejoin(first)
+    complete_rebalance([first, second])
+    assert second.committed() == 0
+
+    # These two are still in the group when their successor joins.
+    first.socket.close()
+    second.socket.close()
+    successor.start_join()
+    complete_rebalance([successor])
+    assert successor.committed() == -1
+
+
 def test_daemon_killed(bus):
     """Members keep their generation when busd is killed.
 
