@@ -209,7 +209,7 @@ state_from_cluster(struct bus *bus, const char *topic, int32_t partition, int64_
 }
 
 static int
-state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+state_from_attachment(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
     struct bus_partition_state *state)
 {
     struct attachment attachment;
@@ -218,6 +218,21 @@ state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, i
     if (rc == ATTACH_DONE)
         rc = state_from_page(&attachment, state);
     attachment_fini(&attachment);
+    return rc;
+}
+
+static int
+state_from_local_broker(struct bus *bus, const char *topic, int32_t partition, int64_t deadline_ns,
+    struct bus_partition_state *state)
+{
+    if (partition < 0)
+        return partition_error(topic, partition, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+
+    /* A monitor needs no right to read, but busd would log its attach as a denial. */
+    int rc = metadata_check_access(
+        bus, topic, partition, BUS_ACL_READ, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns);
+    if (rc == 0)
+        rc = state_from_attachment(bus, topic, partition, deadline_ns, state);
 
     /* A client that cannot map the partition may still be able to query its offsets. */
     if (rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)

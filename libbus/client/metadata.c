@@ -109,3 +109,43 @@ metadata_find_in_poll(
 {
     return find_topic(bus, name, false, CONN_WAIT_RESTART | CONN_RETRY, deadline_ns, topic);
 }
+
+static int
+check_described_partition(const struct describe_topic_partitions_response *body, const char *topic,
+    int32_t partition, enum bus_acl_operation operation)
+{
+    const struct describe_topic_partitions_response_topic *found = body->topics;
+    if (body->topics_count != 1 || found->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
+        return metadata_unknown_topic_error(topic);
+    if (found->error_code != 0)
+        return err_prefix(conn_server_error(found->error_code, NULL), "topic %s", topic);
+
+    if (found->partitions_count == 0)
+        return err_set(
+            BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d", topic, partition);
+    if (!(found->topic_authorized_operations & 1 << operation))
+        return hint_at_roles(err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
+            "not authorized to %s topic %s", operation == BUS_ACL_READ ? "read" : "write", topic));
+    return 0;
+}
+
+int
+metadata_check_access(struct bus *bus, const char *topic, int32_t partition,
+    enum bus_acl_operation operation, unsigned flags, int64_t deadline_ns)
+{
+    /* A Metadata response would list all partitions of the topic, for each of them. */
+    struct describe_topic_partitions_request_topic requested = {.name = topic};
+    struct describe_topic_partitions_request_cursor cursor = {
+        .topic_name = topic, .partition_index = partition};
+    struct describe_topic_partitions_request request = {
+        .topics = &requested, .topics_count = 1, .response_partition_limit = 1, .cursor = &cursor};
+    struct conn_response *response;
+    int rc = conn_call(
+        bus->conn, API_DESCRIBE_TOPIC_PARTITIONS, &request, flags, deadline_ns, &response);
+    if (rc < 0)
+        return err_prefix(rc, "topic %s", topic);
+
+    rc = check_described_partition(response->message, topic, partition, operation);
+    conn_response_free(&response);
+    return rc;
+}

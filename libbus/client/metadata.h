@@ -6,6 +6,8 @@
 
 #include "client/bus.h"
 
+#include <bus/security.h>
+
 struct metadata_topic {
     struct uuid id;
     int32_t partitions;
@@ -26,6 +28,15 @@ int metadata_find(struct bus *bus, const char *name, bool create, int64_t deadli
  */
 int metadata_find_in_poll(
     struct bus *bus, const char *name, int64_t deadline_ns, struct metadata_topic *topic);
+
+/**
+ * Checks that a partition exists, and that the client has the right BUS_ACL_READ or BUS_ACL_WRITE
+ * on it. Unlike an attempt, this leaves no denial in the log of busd. Fails with
+ * UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, or an error of conn_call(), which gets
+ * `flags`. Thread: any. Blocks: until `deadline_ns`.
+ */
+int metadata_check_access(struct bus *bus, const char *topic, int32_t partition,
+    enum bus_acl_operation operation, unsigned flags, int64_t deadline_ns);
 
 /** Sets the error message for a topic that does not exist, with a hint, and returns the error. */
 int metadata_unknown_topic_error(const char *name);

@@ -219,6 +219,20 @@ check_lease(const struct api_request *r, const struct cached_log *log)
     return 0;
 }
 
+/**
+ * A tool that lists the topics requests the offsets of all that it sees. Those may include topics
+ * that the client may only write, which is no reason to log a denial.
+ */
+static int
+check_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
+{
+    const struct list_offsets_request *request = r->message;
+    if (request->topics_count > 1 && !request_may_see_offsets(r, topic) &&
+        request_may_describe(r, topic))
+        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "not authorized to read the topic");
+    return check_topic_describe(r, topic);
+}
+
 static int
 find_offset(struct api_request *r, const struct topic_image *topic,
     const struct list_offsets_request_topic_partition *requested, struct timestamp_offset *found)
@@ -227,7 +241,7 @@ find_offset(struct api_request *r, const struct topic_image *topic,
     struct listing *l = r->state;
     struct cached_log *log;
 
-    int rc = check_topic_describe(r, topic);
+    int rc = check_may_see_offsets(r, topic);
     if (rc == 0)
         rc = request_get_log(r, topic, requested->partition_index, &log);
     if (rc == 0)

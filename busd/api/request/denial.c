@@ -204,6 +204,28 @@ is_declaration_of_sender(const struct api_request *r, const struct acl_action *a
                ACL_NO_MATCH;
 }
 
+/**
+ * Returns true if a local client requests settings that libbus can do without, and no deny ACL
+ * applies. A producer does so for the limits of its topic, and a user of a queue for those of the
+ * queue. A table or a lock needs the settings of its compacted topic.
+ */
+static bool
+is_optional_settings_query(const struct api_request *r, const struct acl_action *action)
+{
+    const struct metadata_image *image = request_cluster(r);
+    const struct topic_image *topic = image_find_topic(image, action->name);
+    if (action->operation != ACL_DESCRIBE_CONFIGS || action->resource == ACL_CLUSTER || !topic)
+        return false;
+    if (r->session->listener_kind != API_LISTENER_UNIX || acl_has_deny(&image->acls, action))
+        return false;
+
+    struct topic_access access = authorize_topic(r->api, r->session, topic);
+    if (settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, action->name))
+        return access.read || access.via_broker;
+    return action->resource == ACL_TOPIC && access.via_broker &&
+           !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact");
+}
+
 int
 deny_operation(const struct api_request *r, enum acl_operation operation,
     enum acl_resource resource, const char *name, const char *format, ...)
@@ -223,6 +245,8 @@ deny_operation(const struct api_request *r, enum acl_operation operation,
     if (is_declaration_of_sender(r, &action))
         trace(TRACE_DEBUG, "group %s is hidden from %.80s, which may only send its jobs", name,
             r->session->name);
+    else if (is_optional_settings_query(r, &action))
+        trace(TRACE_DEBUG, "the settings of %s are hidden from %.80s", name, r->session->name);
     else
         log_action(r, &action);
     return err_set(resources[resource].error, "%s", message);

@@ -2,6 +2,7 @@
 """The rights that definitions give to monitors, to the users of groups and locks, and to logins.
 The daemon is the system service, and each user has its own uid."""
 
+import json
 import os
 import re
 import struct
@@ -122,6 +123,28 @@ def host(authority):
         web.url(bus)
         new.apply("[topic open]\n[topic eves]\nreaders = user:eve")
         yield new
+
+
+def test_no_false_denials(host):
+    """A command that succeeds leaves no denial in the log of busd."""
+    host.apply("[topic frames]\nwriters = user:web\nreaders = user:billing")
+    for line in "queue create chores", "topic create notes", "produce chores", "produce frames":
+        host.must("shmbus", line)
+    host.must("shmbus", "acl add analytics -t chores -g chores -o read -x -y")
+    host.must("shmbus", "acl add analytics -t notes -o write -x -y")
+    start = len(host.bus.busd.err())
+
+    for line in "work --print -c 1 chores", "queue jobs chores", "queue create chores":
+        host.must("analytics", line)
+    host.must("analytics", "produce notes")
+    assert "frames" in host.must("web", "topic list")
+    state = json.loads(host.must("monitor", "topic describe --json frames"))["partitions"][0]
+    assert (state["start_offset"], state["end_offset"]) == (0, 1)
+
+    host.deny("billing", "produce frames")
+    host.bus.busd.wait_for_line("denied .* write .*frames")
+    denials = re.findall(".* denied .*", host.bus.busd.err()[start:])
+    assert all("write to topic frames" in line for line in denials), denials
 
 
 def test_monitor(host):
