@@ -32,10 +32,11 @@ struct writer_delay {
     int logged_rc;    /* or 0 */
 };
 
-/** What a writer has logged. */
+/** What a writer has logged and reported. */
 struct writer_report {
     int path_reason; /* enum path_reason */
     struct writer_delay delay;
+    uint64_t recovery_bytes; /* the counters.bytes at which a loss is over, or 0 */
 };
 
 /** Returns the static text of an enum path_reason. */
@@ -49,6 +50,12 @@ void writer_report_delay(struct partition_writer *writer, int rc);
 
 /** Counts records that have failed with `rc`, logs that, and fails a transaction. */
 void writer_report_failure(struct partition_writer *writer, uint32_t records, int rc);
+
+/** Records that a batch of `bytes` is lost, in the sense of client/outputs.h. */
+void writer_await_recovery(struct partition_writer *writer, size_t bytes);
+
+/** Calls outputs_count_recovery() once the partition stores records again after such a loss. */
+void writer_check_recovery(struct partition_writer *writer);
 
 /** Adds a writer's counters to `sum`. Thread: any; needs no lock. */
 void writer_sum_counters(const struct partition_writer *writer, struct bus_producer_counters *sum);

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A bus on which the flushes of some topics fail or hang."""
+"""A bus on which some topics have no space, or their flushes fail or hang."""
 
 import contextlib
 import itertools
@@ -12,6 +12,8 @@ from support import TIMEOUT, BusTest, harness, in_thread, shmbus  # noqa: E402
 __all__ = "TIMEOUT", "FaultyTopicsTest", "harness", "in_thread", "shmbus"
 
 FAIL, HANG = "before:fdatasync@/failing:1+:EIO", "before:fdatasync@/hanging:1+:hold"
+FULL = "before:fallocate@/full:1+:ENOSPC"
+LARGE = bytes(500000)
 NEVER_MS = 900000
 
 _numbers = itertools.count()
@@ -31,7 +33,7 @@ class FaultyTopicsTest(BusTest):
         super().setUpClass()
         cls.rules = cls.bus.directory / "rules"
         cls.bus.stop()
-        cls.bus.start(env=cls.bus.environment(f"{FAIL};{HANG}", when=cls.rules))
+        cls.bus.start(env=cls.bus.environment(f"{FAIL};{HANG};{FULL}", when=cls.rules))
 
     def output_producer(self, settings=None):
         """Returns a producer with acks=all, whose errors at the close do not matter."""
@@ -69,6 +71,14 @@ class FaultyTopicsTest(BusTest):
     def hanging_topic(self):
         """Returns a topic that accepts records, and flushes them only after end_fault()."""
         return self.faulty_topic("hanging", HANG)
+
+    def full_topic(self):
+        """Returns a topic that has space for small records, but none for a LARGE one."""
+        name = self.faulty_topic("full", FULL)
+        with self.broker_producer() as producer, self.raises("DISK_FULL"):
+            for _ in range(100):
+                producer.send(name, LARGE)
+        return name
 
     def end_fault(self):
         self.rules.unlink(missing_ok=True)

@@ -4,6 +4,7 @@
 import asyncio
 import concurrent.futures
 import threading
+from unittest import mock
 
 from faulty import TIMEOUT, FaultyTopicsTest, harness, in_thread, shmbus
 
@@ -58,6 +59,32 @@ class SharedProducerTest(FaultyTopicsTest):
 
         self.assertIsInstance(in_thread(fail).exception(), shmbus.Error)
         self.assertRaises(shmbus.Error, producer.flush)
+
+    def test_deleted_topics_are_released_beside_flushes(self):
+        """A new topic neither waits for the flushes of other threads, nor keeps deleted topics."""
+        deleted, new, hanging = self.create_topic(), self.create_topic(), self.hanging_topic()
+        with mock.patch.object(shmbus._producer, "TOPICS_BEFORE_RELEASE", 2):
+            producer = self.broker_producer()
+        producer.send(deleted, "a")
+        self.admin.delete_topic(deleted)
+
+        producer.produce(hanging, "b")
+        has_begun = threading.Semaphore(0)
+
+        def flush():
+            has_begun.release()
+            return producer.flush()
+
+        # Each flush leaves libbus now and then, but hardly ever at the same moment as all others.
+        flushes = [in_thread(flush) for _ in range(8)]
+        for _ in flushes:
+            has_begun.acquire()
+        in_thread(producer.partitions, new).result(TIMEOUT)
+        self.assertEqual(set(producer._native.topics()), {hanging, new})
+
+        self.end_fault()
+        for flush in flushes:
+            flush.result(TIMEOUT)
 
 
 class LaterRecordsTest(FaultyTopicsTest):
