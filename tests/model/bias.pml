@@ -7,15 +7,22 @@
  * them, but an interrupt cannot. membarrier() returns after a moment at which the writer was
  * between two instructions with an empty buffer. A stop is any long delay, so the search covers it.
  *
+ * Writer 2 is foreign: in its own PID namespace, it has the thread id of writer 0. Either of the two
+ * may be killed.
+ *
  * Broken: NO_REVOKE_BARRIER  a writer revokes the bias without membarrier()
  * Broken: NO_OWNER           a second producer gets the bias while the first may still use it
  * Broken: PLAIN_PUBLISH      the end is published with a store, which overwrites a seal
  * Broken: NO_FIRST_BARRIER   the fence seals without waiting for its state to be seen
  * Broken: NO_SECOND_SEAL     the fence seals only once
  * Broken: NO_SLEEP_BARRIER   a reader sleeps without membarrier()
+ * Broken: FOREIGN_NO_TAG     the foreign writer stores its thread id, so its namesake can free it
+ * Broken: FOREIGN_ROBUST     it registers the word with the kernel, and can free its namesake's lock
+ * Broken: NO_EVICTION        busd does not evict it after it has died in the lock
  */
 
 #define FIRST_APPENDS 2 /* of writer 0, which may be killed; writer 1 appends once */
+#define FOREIGN 2       /* that writer, if it runs, makes one of the appends of writer 0 */
 
 /* Addresses of the words that a writer with the bias stores to. */
 #define INSIDE 0    /* bias_holder: the writer that is in a biased append, plus 1 */
@@ -23,19 +30,28 @@
 #define BATCH 2     /* BATCH + n: the writer of batch n, plus 1 */
 #define SEALED 8
 
-/* The lock word is 0, a writer plus 1, or BIAS plus a number; each may have WAITERS. */
+/* The lock word is 0, a thread id, a thread id with FOREIGN_TAG, or BIAS plus a number; each may
+ * have WAITERS. */
 #define BIAS 16
 #define WAITERS 32
+#ifdef FOREIGN_NO_TAG
+#define FOREIGN_TAG 0
+#else
+#define FOREIGN_TAG 64
+#endif
+#define thread_id(w) (w == 1 -> 2 : 1)
+#define lock_value(w) (w == FOREIGN -> FOREIGN_TAG | thread_id(w) : thread_id(w))
 
 byte memory[BATCH + FIRST_APPENDS + 1];
 byte lock, owner, grants;
 bool fenced, sleeping, woken;
 
-chan buffer[2] = [8] of { byte, byte };
+chan buffer[3] = [8] of { byte, byte };
 byte newest[2];         /* the last value of PUBLISHED that each writer has stored */
 byte buffered[2];       /* how many of those are in its buffer */
-bool in_instruction[2];
-bool killed;            /* writer 0 */
+bool in_instruction[3];
+bool killed[3];
+bool evicted;           /* the waiters for the lock go to the next shm generation */
 byte acked[FIRST_APPENDS + 1]; /* what each batch must be */
 
 #define is_quiet(w) (!in_instruction[w] && len(buffer[w]) == 0)
@@ -75,7 +91,7 @@ inline request_bias()
         is_quiet(me);
 #ifndef NO_OWNER
         if
-        :: owner == 0 || (owner == 1 && killed) -> owner = me + 1
+        :: owner == 0 || (owner == 1 && killed[0]) -> owner = me + 1
         :: else
         fi
 #endif
@@ -124,7 +140,7 @@ inline append_biased()
 inline take_lock()
 {
     do
-    :: atomic { is_quiet(me) && lock == 0 -> lock = me + 1; break }
+    :: atomic { is_quiet(me) && lock == 0 -> lock = lock_value(me); break }
     :: atomic { is_quiet(me) && (lock & BIAS) -> lock = lock | WAITERS; seen = lock }
 #ifndef NO_REVOKE_BARRIER
         membarrier();
@@ -132,7 +148,7 @@ inline take_lock()
         memory[INSIDE] == 0 || lock != seen;
         atomic {
             if
-            :: lock == seen -> lock = me + 1; break
+            :: lock == seen -> lock = lock_value(me); break
             :: else
             fi
         }
@@ -174,7 +190,7 @@ proctype writer(byte me; byte appends)
         :: appends == 0 -> break
         :: else ->
             if
-            :: bias == 0 -> request_bias()
+            :: bias == 0 && me != FOREIGN -> request_bias()
             :: true
             fi;
             if
@@ -189,7 +205,7 @@ proctype writer(byte me; byte appends)
             wake();
             atomic { appends--; end = 0; seen = 0 }
         od
-    } unless { me == 0 && killed }
+    } unless { killed[me] || evicted }
 }
 
 proctype store_buffer(byte me)
@@ -212,9 +228,9 @@ proctype kill()
 {
     atomic {
         is_quiet(0);
-        killed = true;
+        killed[0] = true;
         memory[INSIDE] = (memory[INSIDE] == 1 -> 0 : memory[INSIDE]);
-        lock = (lock == 1 -> 0 : lock)
+        lock = (lock == thread_id(0) -> 0 : lock)
     }
 }
 
@@ -238,6 +254,23 @@ proctype fence()
     atomic { memory[PUBLISHED] = memory[PUBLISHED] | SEALED; fenced_end = memory[PUBLISHED] }
 }
 
+/* The kernel leaves the word alone, so a dead holder looks like a stopped one, and is evicted. */
+proctype kill_foreign()
+{
+    atomic {
+        killed[FOREIGN] = true;
+#ifdef FOREIGN_ROBUST
+        lock = (lock == thread_id(FOREIGN) -> 0 : lock)
+#endif
+    }
+#ifndef NO_EVICTION
+    if
+    :: lock == lock_value(FOREIGN) -> atomic { evicted = true; run fence() }
+    :: else
+    fi
+#endif
+}
+
 byte read_end = 255; /* what the reader saw before it went to sleep */
 
 /* wait_begin() and the check that follows it */
@@ -259,12 +292,20 @@ init
     atomic {
         run store_buffer(0);
         run store_buffer(1);
-        run writer(0, FIRST_APPENDS);
         run writer(1, 1);
         if
-        :: run kill()
-        :: run fence()
-        :: run reader()
+        :: run writer(0, FIRST_APPENDS);
+            if
+            :: run kill()
+            :: run fence()
+            :: run reader()
+            fi
+        :: run writer(0, FIRST_APPENDS - 1);
+            run writer(FOREIGN, 1);
+            if
+            :: run kill()
+            :: run kill_foreign()
+            fi
         fi
     }
     timeout; /* a process that is still blocked is an invalid end state */
