@@ -48,6 +48,13 @@ struct epoch {
     int64_t ended_ms; /* 0 while it lasts */
 };
 
+/** See sim_history_add_resend(). */
+struct resend {
+    int32_t sequence;
+    int64_t offset, epoch_end;
+    bool may_return; /* the faults that history.h describes have struck */
+};
+
 struct replica_copy {
     bool is_open; /* busd has the log open, so that the next three fields are current */
     struct log_bounds bounds;
@@ -69,6 +76,8 @@ static struct topic {
     size_t position_count, position_capacity;
     struct epoch *epochs;
     size_t epoch_count, epoch_capacity;
+    struct resend *resends;
+    size_t resend_count, resend_capacity;
     struct replica_copy replicas[NODES];
     int64_t committed_end;
     int64_t lone_durable_end; /* visible and flushed on a replica whose ISR could not commit */
@@ -548,6 +557,55 @@ sim_history_may_lose(int topic)
     return topics[topic].may_lose;
 }
 
+void
+sim_history_add_resend(int topic, int32_t sequence, int64_t offset, int64_t epoch_end)
+{
+    struct topic *t = &topics[topic];
+    MUST(ARRAY_RESERVE(t->resends, t->resend_capacity, t->resend_count + 1));
+    t->resends[t->resend_count++] =
+        (struct resend){.sequence = sequence, .offset = offset, .epoch_end = epoch_end};
+}
+
+/** Returns true if each in-sync or eligible replica has restarted without its shared memory. */
+static bool
+are_all_candidates_recovering(const struct partition_info *p)
+{
+    for (int32_t i = 0; i < p->replica_count; i++) {
+        bool is_candidate = nodes_contain(p->isr, p->isr_count, p->replicas[i]) ||
+                            nodes_contain(p->eligible, p->eligible_count, p->replicas[i]);
+        if (is_candidate && !(p->comparison.recovering & 1U << i))
+            return false;
+    }
+    return p->comparison.recovering != 0;
+}
+
+static void
+excuse_resends(struct topic *t)
+{
+    for (size_t i = 0; i < t->resend_count; i++) {
+        struct resend *resend = &t->resends[i];
+        if (resend->may_return || t->committed_end > resend->epoch_end)
+            continue;
+
+        SIM_TRACE("%s: the lost batch %d may return at offset %" PRId64, t->name, resend->sequence,
+            resend->offset);
+        resend->may_return = true;
+    }
+}
+
+/** Returns true if the batch that is committed at `offset` has returned after it was sent again. */
+static bool
+has_returned(const struct topic *t, int64_t offset)
+{
+    struct sim_value value = t->positions[offset].committed_value;
+    for (size_t i = 0; value.writer == WRITER_DIRECT && i < t->resend_count; i++) {
+        const struct resend *resend = &t->resends[i];
+        if (resend->may_return && resend->offset == offset && resend->sequence == value.sequence)
+            return true;
+    }
+    return false;
+}
+
 static void
 on_metadata_record(const struct metadata_record *record)
 {
@@ -561,6 +619,9 @@ on_metadata_record(const struct metadata_record *record)
         /* An operator may lower the minimum and raise it again within one step. */
         if (image && image_min_isr(image, image->partitions) < t->lowest_min_isr)
             t->lowest_min_isr = image_min_isr(image, image->partitions);
+
+        if (image && are_all_candidates_recovering(image->partitions))
+            excuse_resends(t);
 
         bool is_failure = record->type == METADATA_REPLICA_LOST &&
                           record->replica_loss.kind != REPLICA_MAY_HAVE_LOST;
@@ -886,7 +947,8 @@ check_order(const struct topic *t)
     int32_t next_sequences[WRITERS] = {0};
     for (int64_t i = 0; i < t->committed_end; i++) {
         struct sim_value value = t->positions[i].committed_value;
-        if (!t->positions[i].is_committed || value.writer == WRITER_TRANSACTIONAL)
+        if (!t->positions[i].is_committed || value.writer == WRITER_TRANSACTIONAL ||
+            has_returned(t, i))
             continue;
         MUST(value.writer >= 0 && value.writer < WRITERS);
         SIM_MUST(value.sequence >= next_sequences[value.writer],

@@ -11,6 +11,15 @@
  * A partition survives the failure of fewer replicas at a time than min.insync.replicas. Once the
  * faults have exceeded that, or if it allows unclean elections, its records may be lost. One bad
  * host never excuses a loss.
+ *
+ * One combination of faults is beyond the promise that no batch is stored twice:
+ *
+ * 1. A leader fails, and its successor tells a direct writer that a batch is lost.
+ * 2. Before any later record is committed, each in-sync or eligible replica restarts without its
+ *    shared memory. No log then shows the successor's epoch, and the old leader's may win again.
+ * 3. The writer outlives both faults, and sends the batch again.
+ *
+ * Only that batch is excused, and only at the offset of its first append.
  */
 #ifndef SIM_CLUSTER_CHECKS_HISTORY_H
 #define SIM_CLUSTER_CHECKS_HISTORY_H
@@ -57,6 +66,12 @@ void sim_history_note_flush(int topic, int32_t node);
 
 /** Checks and records that a batch was acknowledged at `offset` with acks=all. */
 void sim_history_add_ack(int topic, int64_t offset, const struct buf *batch);
+
+/**
+ * Records that the direct writer will send its batch `sequence` again. It appended that at
+ * `offset`, in an epoch that has ended at `epoch_end`.
+ */
+void sim_history_add_resend(int topic, int32_t sequence, int64_t offset, int64_t epoch_end);
 
 /** Checks and records a batch that a consumer has received from a node. */
 void sim_history_add_read(int topic, int32_t node, const uint8_t *batch, size_t n);

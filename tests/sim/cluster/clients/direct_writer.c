@@ -167,6 +167,15 @@ on_open_segment(struct writer *w, const struct open_segment_response *response)
 
 /* ---- batches in doubt ------------------------------------------------------------------------ */
 
+/** Sends all batches in doubt again, since the first of them is lost. */
+static void
+resend(struct writer *w, int topic, int64_t epoch_end)
+{
+    for (int32_t sequence = w->done; sequence < w->sent; sequence++)
+        sim_history_add_resend(topic, sequence, batch_at(w, sequence)->offset, epoch_end);
+    w->sent = w->done;
+}
+
 static void
 on_resolution(struct writer *w, int topic, const struct resolve_appends_response *response)
 {
@@ -195,7 +204,7 @@ on_resolution(struct writer *w, int topic, const struct resolve_appends_response
         if (outcome == OUTCOME_COMMITTED)
             acknowledge_oldest(w, topic);
         else if (outcome == OUTCOME_LOST)
-            w->sent = w->done;
+            resend(w, topic, resolution.end_offset);
         else
             w->done++;
     }
