@@ -107,6 +107,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/take_page.c \
 	tests/sim/cluster/share_group/worker.c \
 	tests/sim/cluster/share_group/worker.h \
+	tests/sim/cluster/solo.c \
 	tests/sim/cluster/transaction/calls.c \
 	tests/sim/cluster/transaction/calls.h \
 	tests/sim/cluster/transaction/ledger.c \

@@ -298,11 +298,27 @@ on_consensus_failure(void *context, int rc)
     service->process->phase = PHASE_EXITING;
 }
 
+/* The name of a user is its uid. */
+static bool
+find_uid(void *context, const char *name, int64_t since_ms, uint32_t *uid)
+{
+    (void)context, (void)since_ms;
+    *uid = (uint32_t)strtoul(name, NULL, 10);
+    return *uid != 0;
+}
+
+static bool
+find_no_gid(void *context, const char *name, int64_t since_ms, uint32_t *gid)
+{
+    (void)context, (void)name, (void)since_ms, (void)gid;
+    return false;
+}
+
 static int
 open_process(struct service *service)
 {
     static const char *const roles[] = {"replica,voter", "voter", "replica", ""};
-    static const struct user_resolver names;
+    static const struct user_resolver names = {.uid_of = find_uid, .gid_of = find_no_gid};
     static const struct api_daemon_ops ops;
     struct process *p = service->process;
     const struct node_addresses *addresses = &service->identity.addresses;
@@ -636,11 +652,18 @@ sim_session_open(struct sim_session *session, int32_t node, const struct session
         .listener_kind = API_LISTENER_UNIX,
         .same_pid_namespace = true,
         .limits = &session->limits,
+        .uid = session->uid,
         .name = "a simulated client",
         .address = "",
         .principal = "User:root",
         .account = "User:root",
         .authenticated = true};
+    if (session->uid != 0) {
+        struct session *s = &session->session;
+        snprintf(s->principal, sizeof s->principal, "User:%u", session->uid);
+        snprintf(s->account, sizeof s->account, "User:%u", session->uid);
+    }
+
     api_session_opened(sim_broker(node)->api, &session->session);
     DL_APPEND(services[node].process->sessions, session);
 }

@@ -29,6 +29,7 @@ enum sim_crash {
 struct sim_session {
     struct session session;
     struct resource_limit limits;
+    uint32_t uid; /* of the client; 0 for root. An access list names it as user:UID. */
     int32_t node; /* 0 once it is closed, by either side */
     struct sim_session *prev, *next;
 };
@@ -81,7 +82,7 @@ void sim_broker_terminate(int32_t node, int64_t down_ms);
 /** Holds up the event loop, but not the other threads, until `until_ms`. */
 void sim_broker_stall(int32_t node, int64_t until_ms);
 
-/** Opens a session of a local super user on a running broker. */
+/** Opens a session of the local user session->uid on a running broker. */
 void sim_session_open(struct sim_session *session, int32_t node, const struct session_ops *ops);
 
 /** Closes a session, unless it is closed. */

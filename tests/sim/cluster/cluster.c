@@ -15,8 +15,9 @@
  *     bad_host/        one faulty host in a calm cluster
  *     consumer_group/  consumer groups with members of every protocol
  *     share_group/     share groups and their workers
+ *     solo.c           the sole writer of a memory topic, which is not trusted
  *     transaction/     transactions, and exactly-once processing
- *     mixed/           the last three at once, also with corruption and slow moves
+ *     mixed/           groups, queues and transactions at once, with corruption and slow moves
  */
 #include "sim/cluster/cluster.h"
 

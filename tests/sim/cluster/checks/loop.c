@@ -12,6 +12,7 @@
 #include "storage/manager/manager.h"
 #include "storage/recovery/recovery.h"
 
+#include <errno.h>
 #include <pthread.h>
 #include <stdlib.h>
 
@@ -33,6 +34,7 @@ static enum sim_context context;
 static struct slow_mutex *slow_mutexes;
 static pthread_mutex_t *held[HELD_MAX];
 static int held_count;
+static int64_t contended_until_ms;
 
 enum sim_context
 sim_set_context(enum sim_context new_context)
@@ -98,9 +100,17 @@ __wrap_pthread_mutex_lock(pthread_mutex_t *mutex)
     return add_held(mutex, __real_pthread_mutex_lock(mutex));
 }
 
+void
+sim_contend_mutexes(int64_t until_ms)
+{
+    contended_until_ms = until_ms;
+}
+
 int
 __wrap_pthread_mutex_trylock(pthread_mutex_t *mutex)
 {
+    if (sim_host_current() && context == CONTEXT_LOOP && sim_fault_lasts(contended_until_ms))
+        return EBUSY;
     return add_held(mutex, __real_pthread_mutex_trylock(mutex));
 }
 

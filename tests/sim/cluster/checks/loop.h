@@ -5,6 +5,8 @@
 #ifndef SIM_CLUSTER_CHECKS_LOOP_H
 #define SIM_CLUSTER_CHECKS_LOOP_H
 
+#include <stdint.h>
+
 /** What the code of busd is running as. */
 enum sim_context {
     CONTEXT_LOOP,
@@ -17,5 +19,8 @@ enum sim_context sim_set_context(enum sim_context context);
 
 /** Reports that the running code waits for a flush or a commit. */
 void sim_check_flush(void);
+
+/** Makes the event loop find each mutex taken that it only tries to lock, until `until_ms`. */
+void sim_contend_mutexes(int64_t until_ms);
 
 #endif
