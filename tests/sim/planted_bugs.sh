@@ -328,6 +328,20 @@ plant "memory topic: read a snapshot's batch past the end" busd/partition/produc
     'newest.base_offset < bounds->end_offset ?' 'true ?' \
     'an idempotent producer is stuck'
 
+default_model=solo
+plant "solo: append any user's batch to the files" busd/replication/commit_wait.c \
+    'wait->is_sole_writer && ' '' \
+    'marking: |isolation: '
+plant "solo: append for the next writer during a revocation" busd/api/request/solo.c \
+    '!is_revoking && ' '' \
+    'marking: |isolation: '
+plant "solo: attach a trusted writer to the files" busd/api/data/shm_attach.c \
+    'writes || !request->knows_solo' '!request->knows_solo' \
+    'marking: |isolation: '
+plant "solo: give the writer any segment" busd/api/data/shm_attach.c \
+    '(request->seq < 0 || (uint32_t)request->generation != a->solo_generation)' 'false' \
+    'isolation: '
+
 default_model=group-offsets
 plant "added partitions: forget the subscription of an empty group" \
     busd/coordinator/group/added_partitions.c \
