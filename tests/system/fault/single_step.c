@@ -12,6 +12,10 @@
  * Eviction: the shm generation is fenced, then the victim runs to the end. The published position
  * must not change, and the victim must see success if and only if its batch is in the log.
  *
+ * Foreign kill: the victim is in another PID namespace, as far as it knows. Its death must not
+ * change the lock, also if a thread with the same id holds that. If it dies in the lock, it is
+ * evicted.
+ *
  * Revocation: this process appends while the victim is stopped, if it gets the lock, and then the
  * victim runs to the end. Neither batch may be lost or torn.
  *
@@ -58,6 +62,7 @@ static struct batch_builder builder;
 static int64_t own_batches,
     victim_batches;      /* batches in the log, from this process and from victims */
 static int64_t survived; /* victims' batches, summed over all fixtures */
+static bool victims_are_foreign;
 
 /* Shared with the victim. */
 static struct {
@@ -206,6 +211,8 @@ start_victim(void (*operation)(const struct append_batch *), int64_t steps)
     victim_state->finished = false;
     pid_t victim = fork();
     if (victim == 0) {
+        if (victims_are_foreign)
+            shm_lock_set_foreign();
         prepare_window();
         steps_left = steps;
         begin_steps();
@@ -456,6 +463,78 @@ append_at_every_instruction(void)
     tear_down();
 }
 
+/* ---- foreign victims ------------------------------------------------------------------------- */
+
+/* Checks that the lock of a dead victim stays taken, and that its eviction leaves no torn batch. */
+static void
+evict_dead_victim(int64_t at)
+{
+    struct append_batch batch = build_batch('o');
+    struct append_result result;
+    if (shm_append(&mapping, &batch, 0, &result) != APPEND_BUSY)
+        fail("the lock of a foreign writer was taken from it", at);
+    shm_fence(&mapping, SHM_STATE_FENCED);
+    survived += read_until_fenced(at);
+}
+
+/* Kills one victim in a new shm generation. Returns true if it held the lock. */
+static bool
+kill_foreign_at(void (*operation)(const struct append_batch *), int64_t at)
+{
+    set_up();
+    append_and_check(at);
+    pid_t victim = start_victim(operation, at);
+
+    /* If the lock is free, a thread of busd's namespace that has the victim's id takes it. */
+    _Atomic uint32_t *word = &mapping.control->append_lock;
+    uint32_t owner = atomic_load(word), namesake = (uint32_t)victim;
+    bool is_inside = owner != 0;
+    if (owner == namesake)
+        fail("the death of a namesake would free the victim's lock", at);
+    if (!is_inside)
+        atomic_store(word, owner = namesake);
+
+    kill(victim, SIGKILL);
+    waitpid(victim, NULL, 0);
+    if (atomic_load(word) != owner)
+        fail("the death of a foreign writer has changed the lock", at);
+
+    if (is_inside) {
+        evict_dead_victim(at);
+    } else {
+        atomic_store(word, 0);
+        append_and_check(at);
+    }
+    tear_down();
+    return is_inside;
+}
+
+static void
+kill_foreign_at_every_instruction(const char *name, void (*operation)(const struct append_batch *))
+{
+    int64_t steps = 0, inside = 0;
+    survived = 0;
+    do
+        inside += kill_foreign_at(operation, steps++);
+    while (!victim_state->finished && steps < STEPS_MAX);
+
+    bool is_covered = victim_state->finished && inside > 0 && survived > 0 && survived < steps;
+    printf("%s - %s: killed at each of %lld instructions, %lld in the lock; no lock was freed\n",
+        is_covered ? "ok" : "not ok", name, (long long)steps, (long long)inside);
+}
+
+static void
+step_through_foreign_writers(void)
+{
+    victims_are_foreign = true;
+    victim_state->short_appends = 0;
+    kill_foreign_at_every_instruction("foreign append", victim_append);
+    kill_foreign_at_every_instruction("foreign short append", victim_short);
+    if (victim_state->short_appends == 0)
+        fail("no foreign victim took the short path", 0);
+    victims_are_foreign = false;
+}
+
 /* ---- recycling ------------------------------------------------------------------------------- */
 
 static struct shm_segment_cache cache = {.mutex = PTHREAD_MUTEX_INITIALIZER};
@@ -541,6 +620,7 @@ main(void)
     evict_at_every_instruction("roll", victim_roll);
     evict_at_every_instruction("loan and commit", victim_loan);
     step_through_short_appends();
+    step_through_foreign_writers();
     return 0;
 }
 
