@@ -17,6 +17,7 @@ tests=(
     tests/system/moves/moving_leaders.py
     tests/system/daemon/mover.py
     tests/system/fault/{client_faults,corruption,hostile,kill_daemon,power_loss}.py
+    tests/system/pubsub/when_full_soak.py
     tests/system/service/take_page.py
     tests/system/storage/idempotence.py
     tests/system/table/{coordination,model}.py

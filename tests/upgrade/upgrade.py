@@ -355,6 +355,26 @@ def test_publish_and_subscribe(old_bus):
         assert program.evaluate("subscriber.poll(60).value()") == str(value)
 
 
+def test_growth_and_waiting(old_bus):
+    """The old busd neither grows a topic nor waits, and the new one does not wait for a subscriber
+    with the old library. A topic from the old busd counts as an operator's."""
+    new, old = Interpreter(old_bus, "new"), Interpreter(old_bus, "old")
+    large = "shmbus.Publisher('{}').publish(bytes(2_000_000)).offset"
+    waiting = "(publisher := shmbus.Publisher('steps', storage='256k', when_full='wait')).name"
+    assert new.evaluate(large.format("before")).startswith("MESSAGE_TOO_LARGE")
+    assert new.evaluate(waiting).startswith("UNSUPPORTED_VERSION")
+
+    switch(old_bus, NEW_BUSD)
+    assert "memory.bytes=16m" in new.evaluate(large.format("before"))
+    old.evaluate("(subscriber := shmbus.Subscriber('after', 'steps'))")
+    assert new.evaluate(large.format("after")) == "0"
+    assert old.evaluate("len(subscriber.poll(60).value())") == "2000000"
+
+    assert new.evaluate(waiting) == "steps"
+    assert new.evaluate("publisher.wait_for_subscribers(1, 60)") == "True"
+    assert new.evaluate("len([publisher.publish(bytes(10000)) for _ in range(100)])") == "100"
+
+
 def test_small_topic_in_a_mixed_cluster():
     """An old broker leads one partition of 256k and follows two, and loses nothing."""
     with cluster.Cluster(3) as brokers:

@@ -389,6 +389,36 @@ test_publish_after_fence_fails(void)
 }
 
 static void
+test_single_roll(void)
+{
+    enum { VALUE_BYTES = 4000, PER_SEGMENT = 16 };
+    set_up(SHM_FLAG_MEMORY, 0);
+    struct batch_builder builder;
+    struct append_result result;
+    CU_ASSERT_EQUAL_FATAL(builder_init(&builder, MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX), 0);
+    struct append_batch batch = build(&builder, 1, 0, VALUE_BYTES);
+    batch.no_overwrite = true;
+
+    /* The first segment takes such batches without any permission, but they do not roll it. */
+    CU_ASSERT_EQUAL_FATAL(shm_fixture_spare(&fixture, &writer), 0);
+    for (int i = 0; i < PER_SEGMENT; i++)
+        CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(
+        shm_append(&writer, &batch, long_deadline(), &result), -BUS_ERR_THROTTLING_QUOTA_EXCEEDED);
+
+    /* The permission for that roll does not extend to the next one. */
+    batch.may_roll_before = 1;
+    for (int i = 0; i < PER_SEGMENT; i++)
+        CU_ASSERT_EQUAL(shm_append(&writer, &batch, long_deadline(), &result), APPEND_DONE);
+    CU_ASSERT_EQUAL(result.base_offset, 2 * PER_SEGMENT - 1);
+    CU_ASSERT_EQUAL(
+        shm_append(&writer, &batch, long_deadline(), &result), -BUS_ERR_THROTTLING_QUOTA_EXCEEDED);
+
+    builder_fini(&builder);
+    tear_down();
+}
+
+static void
 test_loan(void)
 {
     set_up(0, 0);
@@ -907,6 +937,7 @@ static const struct unit_case cases[] = {
     {"a fence ends the generation", test_fence_ends_the_generation},
     {"an offline partition is readable, and a deleted one is not", test_offline_and_deleted},
     {"a publish after a fence fails", test_publish_after_fence_fails},
+    {"a batch that must not overwrite rolls only the permitted segment", test_single_roll},
     {"a loan can be committed or aborted", test_loan},
     {"a held lock gives APPEND_BUSY, but only while the page is open", test_busy_lock},
     {"LogAppendTime is stamped under the lock", test_log_append_time},

@@ -6,6 +6,7 @@
 #include "process/bias.h"
 #include "record/batch.h"
 #include "record/builder.h"
+#include "shm/append.h"
 #include "shm/lock.h"
 #include "shm/partition.h"
 #include "shm/wait.h"
@@ -155,6 +156,38 @@ test_sizes_rejected(void)
     log_configure(fixture.log, &fixture.options);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5001, 1), -BUS_ERR_RECORD_LIST_TOO_LARGE);
     CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 5000, 1), 1);
+
+    fixture_fini(&fixture);
+}
+
+static void
+test_growth_during_maintenance(void)
+{
+    enum { SMALL_BYTES = 64 << 10, LARGE_BYTES = 1 << 20, VALUE_BYTES = 500000 };
+    struct storage_fixture fixture;
+    fixture_init(&fixture);
+    fixture.options.flags = SHM_FLAG_MEMORY;
+    fixture.options.segment_bytes = fixture.options.max_message_bytes = SMALL_BYTES;
+    CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, 10, 1), 0);
+
+    /* The new limits apply at once, but the segments cannot be replaced while this lock is held. */
+    pthread_mutex_lock(&fixture.log->maintenance_lock);
+    fixture.options.segment_bytes = fixture.options.max_message_bytes = LARGE_BYTES;
+    log_configure(fixture.log, &fixture.options);
+
+    struct append_batch batch = {.offset_count = 1};
+    struct append_result result;
+    void *bytes = fixture_batch(1, VALUE_BYTES, 1, &batch.size_bytes);
+    batch.bytes = bytes;
+    struct shm_partition *mapping = &fixture.log->generation->mapping;
+    CU_ASSERT_EQUAL(shm_append(mapping, &batch, deadline(), &result), APPEND_BUSY);
+    free(bytes);
+    pthread_mutex_unlock(&fixture.log->maintenance_lock);
+
+    fixture_maintain(&fixture);
+    CU_ASSERT_EQUAL(fixture_append(&fixture, 1, VALUE_BYTES, 1), 1);
+    CU_ASSERT_EQUAL(fixture_read_all(&fixture, 0), 2);
 
     fixture_fini(&fixture);
 }
@@ -1107,6 +1140,8 @@ static const struct unit_case cases[] = {
     {"an epoch that was not saved is found after a crash", test_unsaved_epoch},
     {"so is one that replaces the only saved epoch", test_replaced_epoch},
     {"so is one that cannot be saved", test_unsavable_epoch},
+    {"a large batch waits while maintenance delays larger segments",
+        test_growth_during_maintenance},
     {"DeleteRecords advances the log start offset", test_delete_records},
     {"a durable read stops at the durable offset", test_durable_and_isolation},
     {"reads stop at the high watermark", test_high_watermark},

@@ -20,6 +20,18 @@ Length = collections.namedtuple("Length", "n")  # only the length of a string or
 Twice = collections.namedtuple("Twice", "value")  # a tagged field that is sent twice
 ABSENT = object()  # a tagged field that is not sent
 
+# The values of CreateTopics for a topic that GrowTopic can enlarge.
+PUBLISHER_TOPIC = {
+    "may_grow": 1,
+    "configs": [
+        {"name": "storage.type", "value": "memory"},
+        {"name": "cleanup.policy", "value": "delete"},
+        {"name": "retention.bytes", "value": "131072"},
+        {"name": "segment.bytes", "value": "65536"},
+        {"name": "max.message.bytes", "value": "65536"},
+    ],
+}
+
 
 def uvarint(n):
     return bytes([n]) if n < 0x80 else bytes([n & 0x7F | 0x80]) + uvarint(n >> 7)

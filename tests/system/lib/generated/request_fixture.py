@@ -6,7 +6,7 @@ import itertools
 import kafka_wire as wire
 import scram
 import wire_member
-from generated.any_request import APIS, errors_in, receive, send, valid_struct
+from generated.any_request import APIS, PUBLISHER_TOPIC, errors_in, receive, send, valid_struct
 
 SETTINGS = {
     "listeners": "PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
@@ -173,6 +173,8 @@ class Fixture:
             return {"generation": attached["generation"]}
         if name == "AppendIf":
             return {**self.create_topic(**COMPACTED), "key": b"k"}
+        if name == "GrowTopic":
+            return {**self.create_topic(**PUBLISHER_TOPIC), "batch_bytes": 1 << 17}
         if name == "RetainRecords":
             for topic in "service", "service.replies":  # they exist after the first time
                 self.request("CreateTopics", **self.topic_values(topic))

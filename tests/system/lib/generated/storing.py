@@ -8,7 +8,7 @@ import sys
 import harness
 import kafka_wire as wire
 import wire_member
-from generated.any_request import APIS, errors_in, receive, send, valid_struct
+from generated.any_request import APIS, PUBLISHER_TOPIC, errors_in, receive, send, valid_struct
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches
@@ -320,6 +320,12 @@ def create_topic(run, **values):
 def create_topic_on_use(run):
     run.use(run.name)
     run.call("Metadata", allow_auto_topic_creation=1)
+
+
+@varies("GrowTopic")
+def grow_topic(run):
+    create_topic(run, **PUBLISHER_TOPIC)
+    run.call("GrowTopic", batch_bytes=1 << 17)
 
 
 @varies("CreatePartitions")

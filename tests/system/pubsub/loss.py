@@ -1,0 +1,160 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The messages that a subscriber has lost are counted, for the program and for the operator."""
+
+import re
+
+import cluster
+import harness
+import pytest
+import tutorial
+import web
+from program import READER, WRITER, Program, define_news
+
+pytestmark = tutorial.NEEDS
+
+SMALL = "p = Publisher('news', storage='256k')"
+SENT = 100  # four times what that topic keeps
+
+
+def listed_losses(bus, topic="news"):
+    """Returns the column LOST of `client list`, for the readers of a topic."""
+    uses = [use for client in bus.json("client", "list") for use in client["topics"]]
+    return [use["lost"] for use in uses if use["topic"] == topic and use["access"] == "read"]
+
+
+def metric(bus):
+    text = web.get(bus, "/metrics").text
+    return int(re.search(r"(?m)^shmbus_reader_lost_records_total\S* (\d+)", text)[1])
+
+
+def overtake(bus, publisher):
+    """Publishes more than the topic keeps. Returns the number of messages that are deleted."""
+    publisher(f"publish(p, range({SENT}))")
+    return harness.until(
+        lambda: (start := bus.partitions("news")[0]["start_offset"]) >= SENT - 18 and start,
+        "retention",
+    )
+
+
+def read_to_the_end(subscriber):
+    """Reads up to the last message, and returns how many have not arrived."""
+    return SENT - subscriber(
+        f"next(n + 1 for n in range({SENT}) if numbers(s, 1) == [{SENT - 1}])"
+    )
+
+
+@pytest.fixture
+def bus(bus):
+    bus.settings.update(web.LISTENER)
+    bus.start()
+    return bus
+
+
+@pytest.mark.parametrize("first", ["publisher", "subscriber"])
+def test_same_number_everywhere(bus, first):
+    """The program, the list of clients and the metric agree, and health names the subscriber, if
+    the {first} starts first."""
+    publisher, subscriber = Program(bus), Program(bus)
+    if first == "publisher":
+        publisher(SMALL)
+    subscriber("s = Subscriber('news')")
+    publisher(SMALL)
+    overtake(bus, publisher)
+
+    lost = read_to_the_end(subscriber)
+    assert lost > 0 and subscriber("s.lost_messages()") == lost
+    bus.wait_problem("subscriber_overtaken", text=f"{subscriber.process.pid}")
+    assert "in news" in bus.problem("subscriber_overtaken")
+    assert listed_losses(bus) == [lost] and metric(bus) == lost
+
+    subscriber.process.kill()
+    bus.wait_problem("subscriber_overtaken", present=False)
+
+
+@pytest.mark.parametrize("end", ["s.close()", "s.unsubscribe('news')"])
+def test_loss_just_before_the_end(bus, end):
+    """A loss reaches the metric even if {end} follows at once."""
+    program = Program(bus)
+    program(f"{SMALL}; s = Subscriber('news')")
+    overtake(bus, program)
+    lost = program(f"s.poll(60); lost = s.lost_messages(); {end}; lost")
+    assert lost > 0
+    harness.until(lambda: metric(bus) == lost, "the metric")
+
+
+def test_skipping_on_purpose(bus):
+    """Readers that skip on purpose, and history that was gone at the start, raise no alarm."""
+    program = Program(bus)
+    program(SMALL)
+    program("newest = Subscriber('news', config={'consume.mode': 'latest'})")
+    program("s = Subscriber('news', config={'auto.offset.reset': 'latest'})")
+    overtake(bus, program)
+
+    program("late = Subscriber('news', start='all')")
+    assert program("numbers(newest, 1), numbers(late, 1)[0] > 0") == ([SENT - 1], True)
+    program.until("s.poll(0.01) is None and s.lost_messages()")
+    assert program("newest.lost_messages(), late.lost_messages()") == (0, 0)
+
+    assert program("s.lost_messages()") == SENT
+    harness.until(lambda: metric(bus) == SENT, "the report")
+    assert bus.problem("subscriber_overtaken") == ""
+
+
+def test_one_error_for_each_gap(bus):
+    """With auto.offset.reset=none, a subscriber fails once at each gap, and then goes on."""
+    program = Program(bus)
+    program(f"{SMALL}; s = Subscriber('news', config={{'auto.offset.reset': 'none'}})")
+    lost = 0
+    for _ in range(2):
+        overtake(bus, program)
+        assert program.error(f"numbers(s, {SENT})").startswith("OFFSET_OUT_OF_RANGE")
+        assert program("int(s.poll(60).value())") > 0
+        read_to_the_end(program)
+        assert program("s.lost_messages()") > lost
+        lost = program("s.lost_messages()")
+
+
+def test_restart(bus):
+    """A restarted busd lists the earlier loss, but does not count it as a new one."""
+    program = Program(bus)
+    program(f"{SMALL}; s = Subscriber('news')")
+    overtake(bus, program)
+    lost = read_to_the_end(program)
+    harness.until(lambda: metric(bus) == lost, "the report")
+
+    bus.stop()
+    bus.start()
+    harness.until(lambda: listed_losses(bus) == [lost], "the next report")
+    assert metric(bus) == 0 and bus.problem("subscriber_overtaken") == ""
+
+
+@pytest.mark.root
+def test_other_users(bus):
+    """The loss of a subscriber with its own user reaches the operator."""
+    define_news(bus)
+    publisher, subscriber = Program(bus, WRITER), Program(bus, READER)
+    subscriber("s = Subscriber('news')")
+    publisher("p = Publisher('news')")
+    overtake(bus, publisher)
+
+    lost = read_to_the_end(subscriber)
+    bus.wait_problem("subscriber_overtaken", text=f"{subscriber.process.pid}")
+    assert lost > 0 and listed_losses(bus) == [lost]
+
+
+def test_cluster():
+    """A subscriber on a host without a replica counts its loss, and its broker reports that."""
+    with cluster.Cluster(2) as brokers:
+        brokers.node(1).busctl("topic", "create", "news", "-r", 1, "--memory", "256k")
+        leader = brokers.leader("news")
+        host = brokers.others(leader)[0]
+        publisher, subscriber = Program(leader), Program(host)
+        subscriber("s = Subscriber('news', config={'direct': 'never'})")
+        publisher("p = Publisher('news')")
+        with subscriber.stopped():
+            overtake(leader, publisher)
+
+        lost = read_to_the_end(subscriber)
+        assert lost > 0 and subscriber("s.lost_messages()") == lost
+        host.wait_problem("subscriber_overtaken")
+        assert listed_losses(leader) == [lost]

@@ -1,0 +1,155 @@
+# SPDX-License-Identifier: Apache-2.0
+"""With when.full=wait, a publisher overwrites nothing that a subscriber has yet to read."""
+
+import cluster
+import harness
+import pytest
+import tutorial
+from program import READER, WRITER, Program, define_news
+
+pytestmark = tutorial.NEEDS
+
+WAITING = "p = Publisher('news', storage='256k', when_full='wait')"
+IMPATIENT = "impatient = Publisher('news', {'delivery.timeout.ms': 1000}, when_full='wait')"
+KEPT = 18  # three segments of six messages
+SENT = 200
+
+
+def start_until_full(bus, publisher):
+    """Starts to publish, and returns once the publisher waits."""
+    publisher.start(f"publish(p, range({SENT}))")
+    harness.until(lambda: bus.partitions("news")[0]["end_offset"] >= KEPT, "a full topic")
+
+
+def expect_all(publisher, subscriber):
+    assert subscriber(f"numbers(s, {SENT}), s.lost_messages()") == (list(range(SENT)), 0)
+    publisher.result()
+
+
+@pytest.mark.parametrize("name", ["news", "^ne"])
+def test_subscriber_that_starts_first(bus, name):
+    """The publisher waits for a subscriber of {name} that has yet to find the topic, although
+    others of its process have."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber(f"s = Subscriber('{name}'); fast = Subscriber('news')")
+    publisher(f"{WAITING}; p.wait_for_subscribers(2)")
+    start_until_full(bus, publisher)
+    assert subscriber(f"numbers(fast, {KEPT})") == list(range(KEPT))
+
+    # No message fits, so this shows that the publisher is still waiting.
+    other = Program(bus)
+    assert "has not read" in other.error(f"{IMPATIENT}; publish(impatient, [0])")
+    subscriber("fast.close()")
+    expect_all(publisher, subscriber)
+
+
+def test_stopped_subscriber(bus):
+    """A stopped subscriber is named after the timeout, and stalls no other publisher."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    publisher(f"{WAITING}; {IMPATIENT}")
+    subscriber("s = Subscriber('news')")
+    publisher("p.wait_for_subscribers()")
+
+    with subscriber.stopped():
+        publisher(f"publish(p, range({KEPT}))")
+        error = publisher.error("publish(impatient, [0])")
+        assert "has not read" in error and str(subscriber.process.pid) in error
+        at_once = "Publisher('news', {'retries': 0}, when_full='wait')"
+        assert publisher.error(f"publish({at_once}, [0])").startswith("THROTTLING_QUOTA_EXCEEDED")
+        publisher(f"publish(Publisher('news'), range({SENT}))")
+
+
+@pytest.mark.parametrize("end", ["s.close()", "s.unsubscribe()", "kill"])
+def test_subscriber_ends(bus, end):
+    """The publisher goes on after the subscriber's {end}."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news')")
+    publisher(f"{WAITING}; p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    if end == "kill":
+        subscriber.process.kill()
+    else:
+        subscriber(end)
+    publisher.result()
+
+
+def test_readers_that_are_not_awaited(bus):
+    """A Consumer, a subscriber that skips on purpose and one of other topics stall no publisher."""
+    bus.start()
+    program = Program(bus)
+    program(f"{WAITING}; c = Consumer(); c.assign([shmbus.TopicPartition('news', 0)])")
+    program("a = Subscriber('news', config={'consume.mode': 'latest'})")
+    program("b = Subscriber('news', config={'auto.offset.reset': 'latest'})")
+    program("other = Subscriber('^x|ews'); p.wait_for_subscribers(3)")
+    assert program(f"publish(p, range({SENT})); numbers(a, 1)") == [SENT - 1]
+
+
+def test_loans_and_growth(bus):
+    """Loans wait too, and a topic that grows meanwhile keeps what is unread."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news')")
+    publisher("p = Producer({'create.topics': 'memory', 'when.full': 'wait'})")
+    sizes = [500_000] * 6 + [2_000_000] * 12
+    publisher.start(f"for size in {sizes}: p.loan('news', size).commit()")
+    harness.until(lambda: bus.busctl("topic", "describe", "news", check=False).stdout, "the topic")
+    harness.until(lambda: bus.partitions("news")[0]["end_offset"] >= 8, "large messages")
+
+    assert subscriber(f"sizes(s, {len(sizes)}), s.lost_messages()") == (sizes, 0)
+    publisher.result()
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("writers", [1, 2])
+def test_other_users(bus, writers):
+    """A publisher waits for another user, and does not learn its process, if the topic has
+    {writers} writers."""
+    bus.start()
+    define_news(bus, [WRITER, READER][:writers])
+    publisher, subscriber = Program(bus, WRITER), Program(bus, READER)
+    subscriber("s = Subscriber('news')")
+    publisher("p = Publisher('news', when_full='wait'); p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    # The second process also ends the direct access of a sole writer.
+    error = Program(bus, WRITER).error(f"{IMPATIENT}; publish(impatient, [-1] * {KEPT})")
+    assert "of another user" in error and str(subscriber.process.pid) not in error
+    got = subscriber(f"list(iter(lambda: numbers(s, 1)[0], {SENT - 1})), s.lost_messages()")
+    assert ([number for number in got[0] if number >= 0], got[1]) == (list(range(SENT - 1)), 0)
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_restart(bus, end):
+    """Nothing is lost if busd ends with {end} while the publisher waits."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news')")
+    publisher(f"{WAITING}; p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    getattr(bus, end)()
+    bus.start()
+    expect_all(publisher, subscriber)
+
+
+@pytest.mark.parametrize("direct", ["auto", "never"])
+def test_cluster(direct):
+    """A publisher on any broker waits for the leader's subscriber, with direct={direct}."""
+    with cluster.Cluster(3) as brokers:
+        brokers.node(1).busctl("topic", "create", "news", "-r", 3, "--memory", "256k")
+        leader = brokers.leader("news")
+        subscriber = Program(leader)
+        subscriber(f"s = Subscriber('news', config={{'direct': '{direct}'}})")
+
+        for host in leader, brokers.others(leader)[0]:
+            publisher = Program(host)
+            publisher("p = Publisher('news', when_full='wait'); p.wait_for_subscribers()")
+            end = leader.partitions("news")[0]["end_offset"]
+            publisher.start("publish(p, range(40))")
+            brokers.until(lambda: leader.partitions("news")[0]["end_offset"] >= end + 12, "a wait")
+            assert subscriber("numbers(s, 40), s.lost_messages()") == (list(range(40)), 0)
+            publisher.result()
