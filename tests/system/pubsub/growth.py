@@ -144,10 +144,8 @@ def test_publishers_start_together(bus):
     program("from concurrent.futures import ThreadPoolExecutor; pool = ThreadPoolExecutor(8)")
     for topic in "abc":
         program(f"Publisher('{topic}').close()")
-        program(
-            f"start = lambda size: Publisher('{topic}', {{'client.id': size}}, storage=size).close()\n"
-            "list(pool.map(start, [f'{size}m' for size in range(20, 4, -2)]))"
-        )
+        program(f"def start(n): Publisher('{topic}', {{'client.id': n}}, storage=n).close()")
+        program("list(pool.map(start, [f'{size}m' for size in range(20, 4, -2)]))")
         assert memory_bytes(bus, topic) == "20m"
 
 
@@ -212,7 +210,15 @@ def test_kafka_batch(bus):
         for size in 40000, 41000, 42000:
             with pytest.raises(Rejected) as rejection:
                 records = wire.batch([bytes(size)] * 2)
-                call(client, "Produce", 9, name="small", acks=1, records=records, transactional_id=None)
+                call(
+                    client,
+                    "Produce",
+                    9,
+                    name="small",
+                    acks=1,
+                    records=records,
+                    transactional_id=None,
+                )
             assert rejection.value.args[1] == {MESSAGE_TOO_LARGE}
     assert len(re.findall("rejected Produce.*batch.size", bus.busd.err())) == 1
 
@@ -229,7 +235,9 @@ def test_worker_rejects_the_topic(bus, queue):
     sends = {"default": "", "named": ", storage='1m'", "grown": ""}
     for name, arguments in sends.items():
         topic, group = f"{name}-jobs", f"{name}-{queue}"
-        program(f"Publisher('{topic}'{arguments}).publish(bytes({FRAME if name == 'grown' else 1}))")
+        program(
+            f"Publisher('{topic}'{arguments}).publish(bytes({FRAME if name == 'grown' else 1}))"
+        )
 
         start = f"q = shmbus.Queue('{topic}', group='{group}')"
         error = program.error(start)

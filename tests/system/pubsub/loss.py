@@ -38,9 +38,7 @@ def overtake(bus, publisher):
 
 def read_to_the_end(subscriber):
     """Reads up to the last message, and returns how many have not arrived."""
-    return SENT - subscriber(
-        f"next(n + 1 for n in range({SENT}) if numbers(s, 1) == [{SENT - 1}])"
-    )
+    return SENT - subscriber(f"next(n + 1 for n in range({SENT}) if numbers(s, 1) == [{SENT - 1}])")
 
 
 @pytest.fixture
