@@ -20,6 +20,7 @@
 #include "storage/manager/clock_monitor.h"
 #include "storage/manager/manager.h"
 #include "storage/manager/reclaim.h"
+#include "storage/recovery/outdated_copy.h"
 
 #include <stdatomic.h>
 #include <stdio.h>
@@ -122,6 +123,8 @@ start_storage(struct daemon *d)
             options.segment_bytes_max >> 20);
 
     int rc = clock_monitor_init(&d->clock_monitor, d->data_dir);
+    if (rc == 0)
+        rc = outdated_copy_check(d->data_dir);
     if (rc == 0)
         rc = log_manager_open(&options, &d->manager);
     if (rc < 0)

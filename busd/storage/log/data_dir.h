@@ -160,4 +160,10 @@ void log_manager_close(struct log_manager **manager);
  */
 int log_manager_empty_trash(struct log_manager *manager, int64_t *retry_ms);
 
+/**
+ * Gets the name that log_manager_record_shm() has left in the data directory `dir_fd`, which needs
+ * no manager. Returns false if there is none. Blocks: on disk I/O.
+ */
+bool data_dir_read_shm_name(int dir_fd, char *name, size_t bytes);
+
 #endif
