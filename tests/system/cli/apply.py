@@ -148,12 +148,63 @@ def test_correction(bus):
     ]
 
     before = settings(bus, "readings"), topics(bus)
-    assert changes(bus, "[topic readings]") == []
+    assert changes(bus, "[topic readings]\nwriters = user:1\nreaders = user:3, group:2") == []
     assert (settings(bus, "readings"), topics(bus)) == before
 
     done = apply(bus, "[topic readings]\nwriters = user:1", "--json")
     result = "access.read set to self (was group:2,self,user:3)"
     assert json.loads(done.stdout) == {"topic": "readings", "result": result}
+
+
+CLOSED = ["self"] * 3
+
+
+@pytest.mark.parametrize(
+    "section, roles",
+    [
+        ("[topic t]", "readers = user:1"),
+        ("[topic t]", "readers = *\nwriters = group:2\ndirect = user:3"),
+        ("[table t]", "readers = user:1\nwriters = user:2"),
+        ("[queue t]", "workers = user:1\nwriters = user:2"),
+    ],
+)
+def test_last_roles_are_revoked(bus, section, roles):
+    """Deleting all roles of a section closes its topic, also after a restart: {section}"""
+    bus.start()
+    changes(bus, f"{section}\n{roles}")
+    bus.expect_restart()
+    assert any("access.read set to self (was " in line for line in changes(bus, section))
+    assert lists(bus, "t") == CLOSED
+
+
+def test_service_without_roles(bus):
+    """A service without any role is an error, and its former users lose their rights."""
+    bus.start()
+    changes(bus, "[service s]\nservers = user:1\ncallers = user:2, user:3")
+    expect_failure(apply(bus, "[service s]\n[service new]"), 1, "must name its servers")
+    assert lists(bus, "s") == lists(bus, "s.replies") == CLOSED and "new" not in topics(bus)
+
+
+def test_rights_by_hand(bus):
+    """A section without roles leaves the lists that a command has set, whatever their form is."""
+
+    def set_by_hand(*values):
+        bus.busctl("topic", "alter", "t", *(f"-c{n}={v}" for n, v in zip(LISTS, values) if v))
+
+    bus.start()
+    changes(bus, "[topic t]")
+    by_hand = ["self", "self", "self,user:1"]
+    set_by_hand(*by_hand)
+    assert changes(bus, "[topic t]") == [] and lists(bus, "t") == by_hand
+
+    # A role takes over an equal list, as it does one that an older release has written.
+    assert changes(bus, "[topic t]\nreaders = user:1") == []
+    assert changes(bus, "[topic t]") == ["topic t: access.read set to self (was self,user:1)"]
+
+    changes(bus, "[topic t]\nreaders = user:1\nwriters = user:2")
+    set_by_hand(None, None, "self,user:1")
+    assert changes(bus, "[topic t]") == ["topic t: access.write set to self (was self,user:2)"]
+    assert lists(bus, "t") == by_hand
 
 
 def test_deleted_reply_topic(bus):

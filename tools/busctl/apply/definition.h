@@ -7,6 +7,7 @@
 #define BUSCTL_APPLY_DEFINITION_H
 
 #include "busctl/apply/parser.h"
+#include "busctl/apply/value.h"
 
 #include <bus/admin.h>
 
@@ -102,5 +103,10 @@ int64_t definition_number(const struct definition *definition, const char *name)
  */
 size_t definition_get_access(
     const struct definition *definition, bool of_replies, struct bus_setting lists[ACCESS_LISTS]);
+
+/** Appends DEFINED_LIST_MARK to `count` access lists, which then borrow their values from `texts`.
+ */
+void definition_mark_lists(
+    struct bus_setting *lists, size_t count, char texts[ACCESS_LISTS][VALUE_BYTES]);
 
 #endif
