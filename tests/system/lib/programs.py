@@ -36,6 +36,7 @@ class Program:
 
     def __init__(self, bus, uid, container=False, settings=None):
         self.bus, self.lines_sent = bus, 0
+        bus.directory.chmod(0o755)
         package = harness.BUILD / "uninstalled/python"
         env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
         prefix = ["unshare", "--pid", "--fork"] if container else []
