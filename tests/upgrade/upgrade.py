@@ -340,6 +340,19 @@ def test_old_definitions(old_bus, server):
     assert old_busctl(old_bus, "work", "-c", 1, "mail", "--", "cat").strip() == "waiting"
 
 
+def test_deleted_roles(old_bus):
+    """The old busd keeps the mark on the lists of a definition, and the old busctl ignores it."""
+    definition = old_bus.directory / "roles.conf"
+    definition.write_text(f"[topic t]\nwriters=user:{SERVER}\nreaders=user:{CALLER}\n")
+    old_busctl(old_bus, "apply", definition)
+    assert old_bus.busctl("apply", definition).stdout == ""
+    assert old_busctl(old_bus, "apply", definition) == ""
+
+    switch(old_bus, NEW_BUSD)
+    definition.write_text("[topic t]\n")
+    assert old_bus.busctl("apply", definition).stdout.count("set to self (was") == 2
+
+
 # ---- new programs with the old busd ----
 
 

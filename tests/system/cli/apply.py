@@ -44,6 +44,7 @@ direct = user:3
 
 [topic a-name-without-keys-that-is-longer-than-the-limit-of-other-parsers]
 """
+READINGS = "[topic readings]\nwriters = user:1\nreaders = user:3, group:2"  # only its roles
 
 
 def write(bus, text, name="bus.conf"):
@@ -148,7 +149,7 @@ def test_correction(bus):
     ]
 
     before = settings(bus, "readings"), topics(bus)
-    assert changes(bus, "[topic readings]\nwriters = user:1\nreaders = user:3, group:2") == []
+    assert changes(bus, READINGS) == []
     assert (settings(bus, "readings"), topics(bus)) == before
 
     done = apply(bus, "[topic readings]\nwriters = user:1", "--json")
@@ -431,11 +432,11 @@ def test_force(bus):
 
     assert apply(bus, file(2, "writers = user:1")).returncode == 1
     assert lists(bus, "t0") == ["self", "self,user:1", "self"]
-    assert len(changes(bus, file(2), "--force")) == len(NEED_FORCE)
+    assert len(changes(bus, file(2, "writers = user:1"), "--force")) == len(NEED_FORCE)
 
     # The opposite direction keeps all records.
-    longer = "[topic t0]\nretention.ms = -1\n[table t9]\nttl = none\n[topic t5]\nmemory.bytes = 8m"
-    assert len(changes(bus, longer)) == 3
+    longer = "[topic t0]\nretention.ms=-1", "[table t9]\nttl=none", "[topic t5]\nmemory.bytes=8m"
+    assert len(changes(bus, "".join(f"{section}\nwriters = user:1\n" for section in longer))) == 3
 
 
 def test_impossible(bus):
@@ -450,9 +451,9 @@ def test_impossible(bus):
         ("[queue robots]\nwriters = *", "exists as a table"),
         ("[topic mail]\nwriters = *", "exists as a queue"),
         ("[topic door]\nwriters = *", "exists as a service"),
-        ("[topic readings]\npartitions = 1", "none can be removed"),
-        ("[topic readings]\nmemory.bytes = 4m", "storage.type=disk, which cannot change"),
-        ("[topic readings]\nreplicas = 3", "topic alter readings -r 3"),
+        (f"{READINGS}\npartitions = 1", "none can be removed"),
+        (f"{READINGS}\nmemory.bytes = 4m", "storage.type=disk, which cannot change"),
+        (f"{READINGS}\nreplicas = 3", "topic alter readings -r 3"),
         ("[topic new]\nreplicas = 3", "bus.conf:1: "),
     ):
         done = apply(bus, text, "--force")
