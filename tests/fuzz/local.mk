@@ -16,6 +16,7 @@ FUZZERS = \
 	tests/fuzz/fuzz_protocol \
 	tests/fuzz/fuzz_requests \
 	tests/fuzz/fuzz_sasl \
+	tests/fuzz/fuzz_solo \
 	tests/fuzz/fuzz_take
 if WITH_FUZZ
 FUZZ_DRIVER = tests/fuzz/target.h
@@ -40,6 +41,7 @@ EXTRA_DIST += \
 	tests/fuzz/corpus/protocol \
 	tests/fuzz/corpus/requests \
 	tests/fuzz/corpus/sasl \
+	tests/fuzz/corpus/solo \
 	tests/fuzz/corpus/take \
 	tests/fuzz/replay.c \
 	tests/fuzz/run.sh \
@@ -115,6 +117,16 @@ tests_fuzz_fuzz_sasl_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_sasl_LDFLAGS = $(FUZZ_LINK_FLAGS)
 tests_fuzz_fuzz_sasl_LDADD = $(BUSD_LAYERS)
 tests_fuzz_fuzz_sasl_SOURCES = tests/fuzz/fuzz_sasl.c $(FUZZ_DRIVER)
+
+tests_fuzz_fuzz_solo_CPPFLAGS = $(FUZZ_CPPFLAGS)
+tests_fuzz_fuzz_solo_LDFLAGS = $(FUZZ_LINK_FLAGS)
+tests_fuzz_fuzz_solo_LDADD = $(BUSD_LAYERS)
+tests_fuzz_fuzz_solo_SOURCES = \
+	tests/fuzz/fuzz_solo.c \
+	tests/fuzz/request_fixture.c \
+	tests/lib/forgery.c \
+	tests/lib/forgery.h \
+	$(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_take_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_take_LDFLAGS = $(FUZZ_LINK_FLAGS)

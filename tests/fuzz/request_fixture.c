@@ -8,6 +8,7 @@
 #include "base/err.h"
 #include "metastore/metastore.h"
 #include "protocol/frame.h"
+#include "protocol/wire.h"
 #include "runtime/worker.h"
 #include "storage/log/data_dir.h"
 
@@ -19,7 +20,7 @@
 #include <sys/eventfd.h>
 #include <unistd.h>
 
-enum { START_MS = 1000000, WALL_MS = 1700000000 };
+enum { START_MS = 1000000, WALL_MS = 1700000000, RESPONSE_MS_MAX = 1000, ARENA_BYTES = 1 << 20 };
 
 /* ---- stubs for the daemon and the network layer ---------------------------------------------- */
 
@@ -330,4 +331,33 @@ fuzz_fixture_response(struct fuzz_session *session, size_t *n)
     *n = frame->length - FRAME_PREFIX_BYTES;
     MUST(bytes_get_i32(frame->data) == (int32_t)*n);
     return frame->data + FRAME_PREFIX_BYTES;
+}
+
+const void *
+fuzz_fixture_send(struct fuzz_fixture *w, struct fuzz_session *session, int16_t key,
+    int16_t version, const void *request, struct arena *arena)
+{
+    const struct api_info *api = api_find(key);
+    struct buf frame = {0};
+    request_header_encode(&frame, api,
+        &(struct request_header){.api_key = key, .api_version = version, .client_id = "test"});
+    MUST(wire_encode(api->request, version, request, &frame) == 0);
+
+    session->responses = 0;
+    MUST(api_dispatch(w->api, &session->session, frame.data, frame.length) >= 0);
+    for (int ms = 0; session->responses == 0; ms++) {
+        MUST(ms < RESPONSE_MS_MAX);
+        fuzz_fixture_advance(w, 1);
+    }
+    buf_fini(&frame);
+
+    size_t size = 0;
+    const uint8_t *bytes = fuzz_fixture_response(session, &size);
+    int at = response_header_decode(api, version, bytes, size, &(int32_t){0});
+    arena_fini(arena);
+    arena_init(arena, ARENA_BYTES);
+    void *response = wire_array(api->response, arena, 1);
+    MUST(at >= 0 && response);
+    MUST(wire_decode(api->response, version, bytes + at, size - (size_t)at, response, arena) == 0);
+    return response;
 }

@@ -9,6 +9,7 @@
 #include "broker.h"
 #include "controller/controller.h"
 #include "protocol/apis.h"
+#include "protocol/arena.h"
 #include "quota/resource_limit.h"
 #include "runtime/clock_source.h"
 #include "security/topic_access.h"
@@ -62,5 +63,12 @@ void fuzz_fixture_reconnect_guest(struct fuzz_fixture *w);
  * none or it is empty. Valid until the session's next request.
  */
 const uint8_t *fuzz_fixture_response(struct fuzz_session *session, size_t *n);
+
+/**
+ * Sends a request, and advances the clock until it is answered. Returns the response, which
+ * replaces the contents of `arena`.
+ */
+const void *fuzz_fixture_send(struct fuzz_fixture *w, struct fuzz_session *session, int16_t key,
+    int16_t version, const void *request, struct arena *arena);
 
 #endif

@@ -5,7 +5,6 @@
 
 #include "base/check.h"
 #include "fuzz/request_fixture.h"
-#include "protocol/frame.h"
 #include "protocol/messages.h"
 #include "record/builder.h"
 #include "share/invariants.h"
@@ -13,7 +12,7 @@
 
 #include <stdio.h>
 
-enum { WAIT_MS = 5, ROUNDS_MAX = 1000, ARENA_BYTES = 1 << 20, RESOURCE_GROUP = 32 };
+enum { WAIT_MS = 5, RESOURCE_GROUP = 32 };
 
 static struct fuzz_fixture fixture;
 static struct fuzz_session *const client = &fixture.sessions[0];
@@ -23,7 +22,6 @@ void
 take_fixture_init(void)
 {
     fuzz_fixture_init(&fixture);
-    arena_init(&arena, ARENA_BYTES);
 }
 
 void
@@ -44,28 +42,8 @@ take_fixture_advance(int64_t ms)
 static const void *
 send_request(int16_t key, int16_t version, const void *request)
 {
-    const struct api_info *api = api_find(key);
-    struct buf frame = {0};
-    request_header_encode(&frame, api,
-        &(struct request_header){.api_key = key, .api_version = version, .client_id = "test"});
-    MUST(wire_encode(api->request, version, request, &frame) == 0);
-
-    client->responses = 0;
-    MUST(api_dispatch(fixture.api, &client->session, frame.data, frame.length) >= 0);
-    for (int round = 0; client->responses == 0; round++) {
-        MUST(round < ROUNDS_MAX);
-        take_fixture_advance(1);
-    }
-    buf_fini(&frame);
-
-    size_t size = 0;
-    const uint8_t *bytes = fuzz_fixture_response(client, &size);
-    int at = response_header_decode(api, version, bytes, size, &(int32_t){0});
-    arena_fini(&arena);
-    arena_init(&arena, ARENA_BYTES);
-    void *response = wire_array(api->response, &arena, 1);
-    MUST(at >= 0 && response);
-    MUST(wire_decode(api->response, version, bytes + at, size - (size_t)at, response, &arena) == 0);
+    const void *response = fuzz_fixture_send(&fixture, client, key, version, request, &arena);
+    share_leaders_check_invariants(&fixture.broker.shares->leaders);
     return response;
 }
 
