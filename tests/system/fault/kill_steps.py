@@ -4,18 +4,24 @@ and unlink.
 
 The fault shim kills busd at the n-th call, for n = 1, 2, 3, … until the operation completes in
 fewer calls. The operations are the first startup, a startup with existing data, topic creation
-and deletion, and segment rolls under load. After each crash, busd must restart without losing
-data."""
+and deletion, segment rolls under load, and the changes of a solo generation. After each crash,
+busd must restart without losing data."""
 
+import contextlib
 import itertools
+import os
+import pathlib
 import shutil
+import stat
 
 import harness
 import history
+import pytest
 
 CALLS = ("fdatasync", "fsync", "rename", "fallocate", "ftruncate", "unlink", "pwrite")
 POINTS_MAX = 40
 ROLLS = 3
+SOLO_CALLS = ("rename", "fallocate", "ftruncate", "unlink", "pwrite")
 
 
 def fault_points(call):
@@ -212,6 +218,119 @@ def recycling(call):
     return crashes
 
 
+class SoloTopic:
+    """A memory topic with a record of root, and a sole writer that outlives the crash."""
+
+    SECRET = "a record of root"
+
+    def __init__(self, bus, name):
+        self.bus, self.name = bus, name
+        self.writer = None
+        self.marked_fds = []
+        self.is_corrupt = False
+        writers = f"access.write=self,user:{harness.NOBODY}"
+        bus.busctl("topic", "create", name, "--memory", "4m", "-c", writers)
+        bus.busctl("produce", name, stdin=self.SECRET + "\n")
+        self.directory = bus.memory_partition_dir(name)
+
+    def start_writer(self):
+        self.writer = self.bus.worker(
+            "produce", self.name, 1, 0, "worker.pause_us=5000", preexec=harness.drop_root
+        )
+        self.writer.until(
+            lambda w: w.count("ack") >= 3 or not self.bus.busd.alive(), "records, or busd to die"
+        )
+
+    def keep_marked_files(self):
+        """Opens the marked files, and those that the writer has mapped, which must be marked."""
+        for path in self.directory.iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if path.stat().st_mode & stat.S_ISVTX:
+                    self.marked_fds.append(os.open(path, os.O_RDWR))
+
+        for path in pathlib.Path(f"/proc/{self.writer.pid}/map_files").iterdir():
+            with contextlib.suppress(FileNotFoundError):
+                if f"/{self.name}-0/" in os.readlink(path) and ".log" in os.readlink(path):
+                    self.marked_fds.append(os.open(path, os.O_RDWR))
+                    assert os.fstat(self.marked_fds[-1]).st_mode & stat.S_ISVTX, path
+
+    def corrupt_first_batch(self):
+        """Changes the timestamp of the writer's first batch, which follows the record of root."""
+        with open(self.directory / f"{1:020}.log", "r+b") as segment:
+            segment.seek(27)
+            segment.write(b"\x7f")
+        self.is_corrupt = True
+
+    def check(self):
+        """Asserts that no record is lost or repeated, and that the writer has seen only its own."""
+        self.writer.wait_for_lines("ack", 3)
+        earlier_acks = self.writer.count("ack")
+        self.keep_marked_files()
+        self.bus.busctl("produce", "-X", "direct=never", self.name, stdin=self.SECRET + "\n")
+        self.writer.wait_for_lines("ack", 3)
+        self.keep_marked_files()
+        assert self.writer.stop() == 0 and self.writer.count("fail") == 0, self.writer.tail()
+
+        for fd in self.marked_fds:
+            with open(fd, "rb") as file:
+                assert self.SECRET.encode() not in file.read()
+
+        acks = [line.split() for line in self.writer.lines() if line.startswith("ack")]
+        expected = [(int(ack[4]), ack[2]) for ack in acks]
+        rows = self.bus.json("consume", "-e", self.name)
+        stored = [
+            (row["offset"], row["value"].split()[1]) for row in rows if row["value"] != self.SECRET
+        ]
+
+        # Recovery may truncate the log at the invalid batch, and so remove the writer's later ones.
+        lost = len(expected) - len(stored)
+        assert stored == expected[lost:]
+        assert 1 <= lost <= earlier_acks if self.is_corrupt else lost == 0
+        assert len(rows) - len(stored) >= (1 if self.is_corrupt else 2), "root's record is lost"
+
+
+def change_solo_generation(call, change):
+    """A solo generation starts, ends for a record of root, or is dropped for an invalid batch."""
+    crashes = 0
+    with harness.Bus() as bus:
+        armed = bus.directory / "armed"
+        secret = bus.directory / "secret"
+        secret.write_text(SoloTopic.SECRET + "\n")
+        os.chmod(bus.directory, 0o755)
+        bus.start()
+        for number, (fault, report) in enumerate(fault_points(call)):
+            # The restart also ends the pause that root's record has begun.
+            topic = SoloTopic(bus, f"t{number}")
+            bus.kill()
+            bus.start(env=bus.environment(fault=fault, when=armed))
+            bus.partitions(topic.name)
+
+            if change != "start":
+                topic.start_writer()
+                topic.keep_marked_files()
+                assert topic.marked_fds, bus.busd.tail()
+
+            armed.touch()
+            if change == "start":
+                topic.start_writer()
+            elif change == "end":
+                try_busctl(bus, "produce", "-X", "direct=never", topic.name, secret)
+            else:
+                topic.corrupt_first_batch()
+                try_busctl(bus, "consume", "-e", topic.name)
+            armed.unlink()
+
+            crashed = not bus.busd.alive()
+            report(crashed)
+            crashes += crashed
+            bus.kill()
+            topic.keep_marked_files()
+            bus.start()
+            topic.check()
+            bus.busctl("topic", "delete", topic.name)
+    return crashes
+
+
 def every_call(what, *arguments, calls=CALLS):
     """Runs the case for each call. Checks that busd crashed, since the case would otherwise pass
     trivially."""
@@ -253,3 +372,10 @@ def test_rolls_with_acks_all():
 def test_recycling():
     """busd is killed at each step of the recycling of segments."""
     every_call(recycling, calls=("unlink", "rename"))
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("change", ("start", "end", "drop"))
+def test_solo_generation(change):
+    """busd is killed at each step of the {change} of a solo generation."""
+    every_call(change_solo_generation, change, calls=SOLO_CALLS)
