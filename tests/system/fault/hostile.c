@@ -2,13 +2,17 @@
  * A malicious client that abuses all the access that busd grants it. hostile.py runs it
  * next to well-behaved clients and checks the effect on them.
  *
- *   hostile SOCKET TOPIC MODE SEED ROUNDS
+ *   hostile SOCKET TOPIC MODE SEED ROUNDS [PARTITIONS]
  *
  * SEED determines all its actions. It attaches partition 0 of the topic through the real protocol,
  * attaches again whenever it is evicted, and prints "done MODE …" on exit. MODE is an entry of
  * `modes` below.
+ *
+ * With PARTITIONS, each round takes the next partition. busd does not let a sole writer return to
+ * a partition for some seconds after it has corrupted that.
  */
 #include "base/buf.h"
+#include "lib/forgery.h"
 #include "protocol/apis.h"
 #include "protocol/frame.h"
 #include "protocol/wire.h"
@@ -40,6 +44,7 @@ enum {
     ACCESS_READ = 1,
     ACCESS_WRITE = 2,
     STORES = 4000, /* random stores per round */
+    FORGERIES = 4, /* batches per round */
     FLOOD = 3000,  /* requests whose responses are never read */
     SOCKETS_MAX = 64,
 };
@@ -49,7 +54,8 @@ enum { FD_CONTROL, FD_DOORBELL, FD_KICK, FD_WRITERS, FD_SEGMENTS };
 
 static const char *socket_path, *topic;
 static uint64_t seed, state;
-static long rounds;
+static long rounds, partitions = 1;
+static int32_t partition;
 
 static uint64_t
 random_next(void)
@@ -105,8 +111,11 @@ put_request(struct buf *out, int16_t key, const void *message)
 static void
 put_attach(struct buf *out, int8_t access)
 {
-    struct attach_partition_request request = {
-        .topic_name = topic, .access = access, .layout_version = SHM_LAYOUT_VERSION};
+    struct attach_partition_request request = {.topic_name = topic,
+        .partition = partition,
+        .access = access,
+        .layout_version = SHM_LAYOUT_VERSION,
+        .knows_solo = true};
     put_request(out, API_ATTACH_PARTITION, &request);
 }
 
@@ -372,6 +381,46 @@ attack_sizes(struct attached_partition *a)
     (void)rc; /* fails for the eventfd */
 }
 
+/* Appends batches that are invalid in random ways, but have valid CRCs. */
+static void
+attack_batches(struct attached_partition *a)
+{
+    struct shm_control *control = (void *)a->maps[FD_CONTROL];
+    for (int i = 0; control && i < FORGERIES; i++) {
+        struct forgery forgery;
+        for (size_t at = 0; at < sizeof forgery; at++)
+            ((uint8_t *)&forgery)[at] = (uint8_t)random_next();
+
+        /* Single bits more often leave a header that is plausible. */
+        forgery.edit_count = i > 0;
+        forgery.edits[0].mask = (uint8_t)(1U << random_below(8));
+        forgery_append(control, a->response.fds[FD_SEGMENTS], &forgery, time(NULL) * 1000);
+    }
+}
+
+/* Overwrites just one of the fields that readers use, in turn, so that the page stays plausible. */
+static void
+attack_field(struct attached_partition *a)
+{
+#define AT(field) offsetof(struct shm_control, field)
+    static const size_t fields[] = {AT(magic), AT(layout), AT(partition), AT(topic_id),
+        AT(generation), AT(state), AT(flags), AT(leader_epoch), AT(active_seq), AT(durable_offset),
+        AT(high_watermark), AT(log_start_offset), AT(slots[0].seq), AT(slots[0].base_offset),
+        AT(slots[0].published), AT(slots[0].limit)};
+#undef AT
+    static size_t next;
+    uint8_t *page = a->maps[FD_CONTROL];
+    if (!page)
+        return;
+
+    for (int i = 0; i < FORGERIES; i++)
+        forgery_append(
+            (void *)page, a->response.fds[FD_SEGMENTS], &(struct forgery){0}, time(NULL) * 1000);
+
+    volatile uint32_t *word = (void *)(page + fields[next++ % (sizeof fields / sizeof fields[0])]);
+    *word ^= random_below(2) == 0 ? 1U << random_below(12) : (uint32_t)random_value();
+}
+
 /* Marks the partition offline, as a well-behaved client does after a failed flush. */
 static void
 attack_offline(struct attached_partition *a)
@@ -438,6 +487,7 @@ repeat_attached(void (*attack)(struct attached_partition *a))
 {
     struct attached_partition a;
     for (long i = 0; i < rounds; i++) {
+        partition = (int32_t)(i % partitions);
         attach(&a, ACCESS_WRITE);
         attack(&a);
         /* Some rounds detach right after the attack; others stay attached for a while. */
@@ -667,11 +717,13 @@ static const struct {
     void (*attack)(struct attached_partition *a);
     void (*run)(void);
 } modes[] = {
+    {"batches", attack_batches, NULL},
     {"bell", attack_doorbell, NULL},
     {"bias", attack_bias, NULL},
     {"control", attack_control, NULL},
     {"data", attack_data, NULL},
     {"everything", attack_everything, NULL},
+    {"field", attack_field, NULL},
     {"frames", NULL, send_garbage},
     {"kick", attack_kick, NULL},
     {"leave", NULL, disconnect_at_every_byte},
@@ -689,7 +741,7 @@ int
 main(int argc, char **argv)
 {
     struct sigaction action = {.sa_handler = on_bus_error};
-    if (argc != 6) {
+    if (argc != 6 && argc != 7) {
         fprintf(stderr,
             "hostile: wrong number of arguments; see the comment at the top of hostile.c\n");
         return 2;
@@ -700,6 +752,8 @@ main(int argc, char **argv)
     topic = argv[2];
     seed = state = strtoull(argv[4], NULL, 10);
     rounds = strtol(argv[5], NULL, 10);
+    if (argc == 7)
+        partitions = strtol(argv[6], NULL, 10);
     for (size_t i = 0; i < sizeof modes / sizeof modes[0]; i++) {
         if (strcmp(argv[3], modes[i].name) != 0)
             continue;

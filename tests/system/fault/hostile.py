@@ -3,7 +3,8 @@
 
 busd and the clients of other partitions must be unaffected. Clients of the attacked partition
 may get corruption errors, but must neither crash nor hang. The partition must work again once
-the attacker has exited."""
+the attacker has exited. If the attacker is only the sole writer of a memory topic, and so is not
+trusted, the readers must get no error either."""
 
 import errno
 import os
@@ -41,6 +42,19 @@ def rss_kib(pid):
     return int(re.search(r"VmRSS:\s+(\d+)", status)[1])
 
 
+def start_attack(bus, mode, rounds, partitions=1):
+    """Starts hostile.c on the topic "victim", as an unprivileged user."""
+    program = bus.directory / "hostile"
+    if not program.exists():
+        program.write_bytes((harness.BUILD / "tests/system/fault/hostile").read_bytes())
+        program.chmod(0o755)
+    return bus.spawn(
+        [program, bus.socket, "victim", mode, SEED, rounds, partitions],
+        f"hostile-{mode}",
+        preexec=harness.drop_root,
+    )
+
+
 class Fixture:
     """busd and well-behaved clients, on the attacked partition and on another one."""
 
@@ -68,15 +82,7 @@ class Fixture:
         self.generations = bus.generations()
 
     def attack(self, mode, rounds):
-        program = self.bus.directory / "hostile"
-        if not program.exists():
-            program.write_bytes((harness.BUILD / "tests/system/fault/hostile").read_bytes())
-            program.chmod(0o755)
-        return self.bus.spawn(
-            [program, self.bus.socket, "victim", mode, SEED, rounds],
-            f"hostile-{mode}",
-            preexec=harness.drop_root,
-        )
+        return start_attack(self.bus, mode, rounds)
 
     def expect_alive(self):
         """Asserts that all processes are alive and that the other partition makes progress."""
@@ -177,6 +183,7 @@ ATTACKS = {
     "words": (60, True),
     "bell": (15, False),
     "data": (15, False),
+    "batches": (15, False),
     "everything": (40, True),
     "sizes": (40, True),
     "locks": (15, False),
@@ -207,6 +214,58 @@ def test_attack(mode):
         fixture.end()
         # The other partition's records are also intact on disk.
         history.expect_valid([fixture.writer], bus.read_all("other"))
+
+
+def partitions_read(reader, producer_id):
+    """Returns the partitions in which a consumer has read a record of that producer."""
+    reads = [line.split() for line in reader.lines() if line.startswith("read")]
+    return {words[1] for words in reads if words[3] == str(producer_id)}
+
+
+# For each mode: its rounds, and what busd must log, if the attack is sure to be noticed.
+SOLE_WRITER_ATTACKS = {
+    "batches": (24, "invalid batch"),
+    "control": (8, "is corrupt"),
+    "field": (32, "is corrupt"),
+    "everything": (8, "is corrupt"),
+    "sizes": (16, ""),
+    "locks": (4, ""),
+    "bias": (8, ""),
+    "offline": (2, "is corrupt"),
+}
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("mode", SOLE_WRITER_ATTACKS)
+def test_attack_by_sole_writer(mode):
+    """The attack '{mode}' by a sole writer causes no error in a reader or in another writer."""
+    rounds, logged = SOLE_WRITER_ATTACKS[mode]
+    with harness.Bus() as bus:
+        bus.start()
+        os.chmod(bus.directory, 0o755)
+        writers = f"access.write=self,user:{harness.NOBODY}"
+        bus.busctl("topic", "create", "victim", "-p", rounds, "--memory", "1m", "-c", writers)
+
+        def start_reader(*settings):
+            every = ("worker.partition=-1", "auto.offset.reset=earliest")
+            return bus.worker("consume", "victim", 0, 0, *every, *settings)
+
+        readers = [start_reader(), start_reader("check.crcs=false")]
+        harness.until(lambda: len(bus.generations()) >= rounds, "the readers to attach")
+        attacker = start_attack(bus, mode, rounds, partitions=rounds)
+        assert attacker.wait() == 0, attacker.tail() + bus.busd.tail()
+        readers.append(start_reader())
+        bus.busd.wait_for_line(logged)
+
+        for partition in range(rounds):
+            producer = bus.worker("produce", "victim", 3, 1, f"worker.partition={partition}")
+            assert producer.wait() == 0 and producer.count("ack") == 1, producer.tail()
+        for reader in readers:
+            reader.until(lambda r: len(partitions_read(r, 3)) == rounds, "each of those records")
+            assert reader.stop() == 0 and reader.count("error") == 0, reader.tail()
+
+        bus.busctl("consume", "-e", "--json", "victim")
+        bus.expect_restart()
 
 
 def test_flood_then_disconnect():
