@@ -136,6 +136,24 @@ def test_restart(bus, end):
     expect_all(publisher, subscriber)
 
 
+@pytest.mark.root
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_restart_under_a_sole_writer(bus, end):
+    """Nothing is lost if busd ends with {end} while a sole writer waits, and is slow to return."""
+    bus.start()
+    define_news(bus)
+    publisher, subscriber = Program(bus, WRITER), Program(bus, READER)
+    subscriber("s = Subscriber('news')")
+    publisher("p = Publisher('news', when_full='wait'); p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    with publisher.stopped():
+        getattr(bus, end)()
+        bus.start()
+        assert bus.partitions("news")[0]["start_offset"] == 0
+    expect_all(publisher, subscriber)
+
+
 @pytest.mark.parametrize("direct", ["auto", "never"])
 def test_cluster(direct):
     """A publisher on any broker waits for the leader's subscriber, with direct={direct}."""
