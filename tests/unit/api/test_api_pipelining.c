@@ -113,7 +113,8 @@ produce(const char *name, int16_t acks)
         .records = api_fixture_batch(&builder, 1, 1, 0)};
     struct produce_request_topic topic = {
         .name = name, .partition_data = &entry, .partition_data_count = 1};
-    struct produce_request request = {NULL, acks, 60000, &topic, 1, false, false};
+    struct produce_request request = {
+        .acks = acks, .timeout_ms = 60000, .topic_data = &topic, .topic_data_count = 1};
     return post(API_PRODUCE, 9, &request);
 }
 
@@ -217,7 +218,8 @@ test_large(void)
     static struct produce_request_topic_partition entries[PARTITIONS];
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = PARTITIONS};
-    struct produce_request request = {NULL, -1, 60000, &topic, 1, false, false};
+    struct produce_request request = {
+        .acks = -1, .timeout_ms = 60000, .topic_data = &topic, .topic_data_count = 1};
 
     set_up();
     for (int i = 0; i < PARTITIONS; i++)

@@ -41,7 +41,8 @@ produce_to(int32_t partition)
         partition, api_fixture_batch(&builder, 2, 1, 0)};
     struct produce_request_topic topic = {
         .name = "t", .partition_data = &entry, .partition_data_count = 1};
-    struct produce_request request = {NULL, 1, 1000, &topic, 1, false, false};
+    struct produce_request request = {
+        .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
 
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 9, &request);
     return &response->responses[0].partition_responses[0];

@@ -47,8 +47,11 @@ post(const struct produce_args *s)
     struct produce_request_topic_partition partition = {s->partition, s->records};
     struct produce_request_topic topic = {
         .name = s->topic, .partition_data = &partition, .partition_data_count = 1};
-    struct produce_request request = {
-        NULL, s->acks, s->timeout_ms, &topic, 1, s->allows_early_ack, false};
+    struct produce_request request = {.acks = s->acks,
+        .timeout_ms = s->timeout_ms,
+        .topic_data = &topic,
+        .topic_data_count = 1,
+        .allows_early_ack = s->allows_early_ack};
     return api_fixture_send(&f, s->client, API_PRODUCE, s->version, &request);
 }
 
@@ -332,7 +335,8 @@ test_independent_partitions(void)
     struct produce_request_topic topics[] = {
         {.name = "nope", .partition_data = entries, .partition_data_count = 1},
         {.name = "t", .partition_data = entries, .partition_data_count = 3}};
-    struct produce_request request = {NULL, 1, 1000, topics, 2, false, false};
+    struct produce_request request = {
+        .acks = 1, .timeout_ms = 1000, .topic_data = topics, .topic_data_count = 2};
 
     const struct produce_response *response = api_fixture_call(&f, 0, API_PRODUCE, 10, &request);
 
@@ -636,7 +640,8 @@ test_null_records(void)
     struct produce_request_topic_partition entries[2] = {{.index = 0}, {.index = 0}};
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = 2};
-    struct produce_request request = {NULL, 1, 1000, &topic, 1, false, false};
+    struct produce_request request = {
+        .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
 
     set_up(NULL);
     entries[0].records = api_fixture_batch(&builder, 1, 1, 0);
@@ -661,7 +666,8 @@ test_time_slices(void)
     struct produce_request_topic_partition entries[MANY];
     struct produce_request_topic topic = {
         .name = "t", .partition_data = entries, .partition_data_count = MANY};
-    struct produce_request request = {NULL, 1, 1000, &topic, 1, false, false};
+    struct produce_request request = {
+        .acks = 1, .timeout_ms = 1000, .topic_data = &topic, .topic_data_count = 1};
 
     set_up(NULL);
     struct bytes batch = api_fixture_batch(&builder, 1, 1, 0);
