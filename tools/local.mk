@@ -43,7 +43,9 @@ libbusctl_a_SOURCES += \
 	tools/busctl/cli/replicas.c \
 	tools/busctl/cli/replicas.h \
 	tools/busctl/cli/timeparse.c \
-	tools/busctl/cli/timeparse.h
+	tools/busctl/cli/timeparse.h \
+	tools/busctl/cli/ttl.c \
+	tools/busctl/cli/ttl.h
 
 libbusctl_a_SOURCES += \
 	tools/busctl/topic/alter.c \
@@ -197,8 +199,6 @@ libbusctl_a_SOURCES += \
 	tools/busctl/table/read.c \
 	tools/busctl/table/session.c \
 	tools/busctl/table/session.h \
-	tools/busctl/table/ttl.c \
-	tools/busctl/table/ttl.h \
 	tools/busctl/table/write.c
 
 libbusctl_a_SOURCES += \

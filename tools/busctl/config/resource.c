@@ -3,7 +3,7 @@
  */
 #include "busctl/config/resource.h"
 
-#include "busctl/table/ttl.h"
+#include "busctl/cli/ttl.h"
 
 int
 resource_parse(const struct opts *opts, int kind, struct resource *resource)

@@ -3,6 +3,8 @@
  */
 #include "busctl/table/session.h"
 
+#include "busctl/cli/ttl.h"
+
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
@@ -42,34 +44,6 @@ parse(struct opts *opts, const struct table_action *action, struct bus_config *c
         return ctl_usage(opts->ctl, "-f: %s", bus_error());
     session->format.for_terminal = isatty(STDOUT_FILENO);
     return CTL_OK;
-}
-
-int
-table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms)
-{
-    struct bus_topics *topics;
-    int rc = bus_topics_fetch(bus, name, &topics);
-    bool is_table = rc == 0 && bus_topics_partitions(topics, 0) == 1;
-    bus_topics_free(&topics);
-
-    struct bus_settings *settings;
-    if (rc < 0 || (rc = bus_settings_fetch(bus, name, &settings)) < 0)
-        return rc;
-
-    const char *policy = "";
-    int64_t retention_ms = 0;
-    struct bus_setting_state state;
-    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
-        if (strcmp(state.name, "cleanup.policy") == 0)
-            policy = state.value;
-        else if (strcmp(state.name, "retention.ms") == 0)
-            retention_ms = strtoll(state.value, NULL, 10);
-    }
-    is_table = is_table && strstr(policy, "compact");
-    *ttl_ms = strstr(policy, "delete") && retention_ms > 0 ? retention_ms : 0;
-    bus_settings_free(&settings);
-
-    return is_table;
 }
 
 /*

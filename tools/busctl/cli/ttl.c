@@ -1,15 +1,43 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Changes the ttl of a table, without bringing expired keys back; see ttl.h.
+ * Reads and changes the ttl of a table, without bringing expired keys back; see ttl.h.
  */
-#include "busctl/table/ttl.h"
+#include "busctl/cli/ttl.h"
 
 #include "base/clock.h"
 #include "base/err.h"
-#include "busctl/table/session.h"
 #include "text/units.h"
 
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
+
+int
+table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms)
+{
+    struct bus_topics *topics;
+    int rc = bus_topics_fetch(bus, name, &topics);
+    bool is_table = rc == 0 && bus_topics_partitions(topics, 0) == 1;
+    bus_topics_free(&topics);
+
+    struct bus_settings *settings;
+    if (rc < 0 || (rc = bus_settings_fetch(bus, name, &settings)) < 0)
+        return rc;
+
+    const char *policy = "";
+    int64_t retention_ms = 0;
+    struct bus_setting_state state;
+    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++) {
+        if (strcmp(state.name, "cleanup.policy") == 0)
+            policy = state.value;
+        else if (strcmp(state.name, "retention.ms") == 0)
+            retention_ms = strtoll(state.value, NULL, 10);
+    }
+    is_table = is_table && strstr(policy, "compact");
+    *ttl_ms = strstr(policy, "delete") && retention_ms > 0 ? retention_ms : 0;
+    bus_settings_free(&settings);
+
+    return is_table;
+}
 
 static int
 delete_expired(struct bus *bus, const char *name, int64_t ttl_ms)
