@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """An operator moves the data directory by copying it, while a direct producer goes on in the old
-files. shared_memory.py tests that a copy is independent of an original that runs."""
+files. fault/shared_memory.py tests that a copy is independent of an original that runs."""
 
 import os
 import shutil
