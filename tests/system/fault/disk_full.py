@@ -6,8 +6,11 @@ A producer gets an error with the partition and a hint. Partitions with prealloc
 continue, acknowledged records survive, no process gets SIGBUS, and everything recovers once
 space is freed."""
 
+import contextlib
+import mmap
 import os
 import re
+import subprocess
 
 import harness
 import history
@@ -16,6 +19,7 @@ import small_disk
 from small_disk import DISK_BYTES, Disk, bus_on_disk
 
 FILE_SYSTEMS = os.environ.get("SHMBUS_FILE_SYSTEMS", "tmpfs ext4").split()
+FOLIO_FILE_SYSTEMS = [kind for kind in FILE_SYSTEMS if kind in ("ext4", "xfs")]
 PARTITIONS = 16  # the number that a producer attaches before it writes
 SETTINGS = {
     **harness.SMALL_SEGMENTS,
@@ -147,6 +151,67 @@ def test_real_disk(kind):
             bus.busd.kill()
             bus.remove_shared_memory()
             disk.close()
+
+
+def cache_in_large_folios(segment):
+    """Reads a segment from the disk into folios of 2 MiB, if the kernel has such folios."""
+    with open(segment, "rb") as file:
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+        with mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as mapping:
+            with contextlib.suppress(OSError):
+                mapping.madvise(mmap.MADV_HUGEPAGE)
+            mapping.read()
+
+
+@contextlib.contextmanager
+def bus_before_large_folio(kind):
+    """Yields a bus, its disk, and the segment of a topic t whose records end half a MiB before a
+    folio. That folio also has the end of the preallocated space, and a part of a hole.
+
+    A writer uses pwrite() for its first records, and then stores into that folio."""
+    with bus_on_disk(kind, 512 << 20, {"flush.interval.ms": 3600000}) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        bus.busctl("produce", "--acks", "1", "t", stdin=("x" * 1999 + "\n") * 800)
+        assert bus.stop() == 0, bus.busd.tail()
+
+        # busd leaves such a hole when it releases the space of a burst.
+        (segment,) = bus.partition_dir("t").glob("0*.log")
+        os.truncate(segment, 16 << 20)
+        bus.start()
+        yield bus, disk, segment
+
+
+@each_kind(FOLIO_FILE_SYSTEMS)
+@pytest.mark.parametrize("direct", ["auto", "never"])
+def test_large_folio(kind, direct):
+    """Preallocated space in a large folio is usable on a full {kind}, with direct={direct}.
+
+    Each store into that folio raises SIGBUS, because a part of it has no blocks."""
+    with bus_before_large_folio(kind) as (bus, disk, segment):
+        settings = "acks=1", f"direct={direct}"
+        producer = bus.worker("script", "t", 0, 0, *settings, stdin=subprocess.PIPE)
+        values = [f"{n:2000}" for n in range(400)]
+
+        def send(some):
+            lines = "".join(f"0 - {value.encode().hex()}\n\n" for value in some)
+            producer.popen.stdin.write(lines.encode())
+            producer.popen.stdin.flush()
+
+        send(values[:1])
+        harness.until(lambda: bus.partitions("t")[0]["end_offset"] == 801, "the first record")
+        cache_in_large_folios(segment)
+        disk.fill()
+
+        # If busd noticed the full disk first, it would release space, which splits the folio.
+        with bus.paused() if direct == "auto" else contextlib.nullcontext():
+            send(values[1:])
+            producer.popen.stdin.close()
+            assert producer.wait() == 0, producer.tail()
+
+        assert bus.busctl("consume", "-e", "t").stdout.splitlines()[800:] == values
+        assert "corrupt" not in bus.busd.err(), bus.busd.err()
+        expect_disk_full(bus.worker("produce", "t", 1, 0, *SHORT_TIMEOUTS, *settings), "t-0")
 
 
 def restart_and_delete(kind, has_snapshot=False):
