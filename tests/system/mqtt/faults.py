@@ -49,6 +49,8 @@ def test_kills(path):
     with started_bus("311", "5", direct=direct) as bus, Mosquitto(bus, *rules) as broker:
         broker.wait_log("storing in topic 5 " + ("in place" if direct else "through busd"))
         sensors = [Sensor(broker, version, version) for version in ("311", "5")]
+        for sensor in sensors:  # a kill needs no flush, and thousands of them could take minutes
+            bus.busctl("topic", "alter", sensor.topic, "-c", "flush.on.ack=false")
         for victim in ("mosquitto", "busd") * min(ROUNDS, 25):  # message ids have 16 bits
             for sensor in sensors:
                 sensor.send(1000)
