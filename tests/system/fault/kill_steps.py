@@ -248,7 +248,8 @@ class SoloTopic:
                 if path.stat().st_mode & stat.S_ISVTX:
                     self.marked_fds.append(os.open(path, os.O_RDWR))
 
-        for path in pathlib.Path(f"/proc/{self.writer.pid}/map_files").iterdir():
+        mappings = pathlib.Path(f"/proc/{self.writer.pid}/map_files")
+        for path in mappings.iterdir() if self.writer.count("send") else ():
             with contextlib.suppress(FileNotFoundError):
                 if f"/{self.name}-0/" in os.readlink(path) and ".log" in os.readlink(path):
                     self.marked_fds.append(os.open(path, os.O_RDWR))
@@ -263,10 +264,15 @@ class SoloTopic:
 
     def check(self):
         """Asserts that no record is lost or repeated, and that the writer has seen only its own."""
+        # A background task may have reached the fault before the writer had connected.
+        harness.until(lambda: self.writer.count("send") or not self.writer.alive(), "a record")
+        if not self.writer.count("send"):
+            self.start_writer()
+
         self.writer.wait_for_lines("ack", 3)
-        earlier_acks = self.writer.count("ack")
         self.keep_marked_files()
         self.bus.busctl("produce", "-X", "direct=never", self.name, stdin=self.SECRET + "\n")
+        earlier_records = self.writer.count("send")
         self.writer.wait_for_lines("ack", 3)
         self.keep_marked_files()
         assert self.writer.stop() == 0 and self.writer.count("fail") == 0, self.writer.tail()
@@ -282,10 +288,10 @@ class SoloTopic:
             (row["offset"], row["value"].split()[1]) for row in rows if row["value"] != self.SECRET
         ]
 
-        # Recovery may truncate the log at the invalid batch, and so remove the writer's later ones.
+        # The invalid batch may take the writer's later ones in its segment with it.
         lost = len(expected) - len(stored)
         assert stored == expected[lost:]
-        assert 1 <= lost <= earlier_acks if self.is_corrupt else lost == 0
+        assert 1 <= lost <= earlier_records if self.is_corrupt else lost == 0
         assert len(rows) - len(stored) >= (1 if self.is_corrupt else 2), "root's record is lost"
 
 
