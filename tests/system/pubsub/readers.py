@@ -37,7 +37,7 @@ def test_readers_come_and_go(bus):
 
 
 def test_subscribers_that_start_first(bus):
-    """Subscribers count before they have polled, also several of one process."""
+    """Subscribers count before they have polled, if a name or a pattern of theirs matches."""
     bus.start()
     publisher, readers = Program(bus), Program(bus)
     readers("a = Subscriber('news', '^ne'); b = Subscriber('news'); c = Subscriber('^x|n')")

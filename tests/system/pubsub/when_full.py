@@ -3,8 +3,10 @@
 
 import cluster
 import harness
+import kafka_wire as wire
 import pytest
 import tutorial
+from generated.storing import call
 from program import READER, WRITER, Program, define_news
 
 pytestmark = tutorial.NEEDS
@@ -28,20 +30,36 @@ def expect_all(publisher, subscriber):
 
 @pytest.mark.parametrize("name", ["news", "^ne"])
 def test_subscriber_that_starts_first(bus, name):
-    """The publisher waits for a subscriber of {name} that has yet to find the topic, although
-    others of its process have."""
+    """The publisher waits for a subscriber of {name} that has yet to find the topic."""
     bus.start()
     publisher, subscriber = Program(bus), Program(bus)
-    subscriber(f"s = Subscriber('{name}'); fast = Subscriber('news')")
-    publisher(f"{WAITING}; p.wait_for_subscribers(2)")
+    subscriber(f"s = Subscriber('{name}')")
+    publisher(f"{WAITING}; p.wait_for_subscribers()")
     start_until_full(bus, publisher)
-    assert subscriber(f"numbers(fast, {KEPT})") == list(range(KEPT))
 
     # No message fits, so this shows that the publisher is still waiting.
-    other = Program(bus)
-    assert "has not read" in other.error(f"{IMPATIENT}; publish(impatient, [0])")
-    subscriber("fast.close()")
+    assert "has not read" in Program(bus).error(f"{IMPATIENT}; publish(impatient, [0])")
     expect_all(publisher, subscriber)
+
+
+def test_subscribers_of_one_connection(bus):
+    """A subscriber that has yet to find the topic is awaited, even if another one on its connection
+    has read everything. In Python, each would have its own connection."""
+    bus.start()
+    publisher = Program(bus)
+    publisher(f"{WAITING}; {IMPATIENT}; publish(p, range({KEPT}))")
+
+    with wire.Client(bus.socket) as client:
+
+        def report(subscribers):
+            selectors = [{"subscriber_id": n, "text": "news", "needs_all": 1} for n in subscribers]
+            reader = {"topic": "news", "position": KEPT, "needs_all": 1}
+            call(client, "ReportPositions", selectors=selectors, **reader)
+
+        report([1, 2, 1])
+        assert "has not read" in publisher.error("publish(impatient, [0])")
+        report([1, 1])
+        publisher("publish(p, [0])")
 
 
 def test_stopped_subscriber(bus):
@@ -134,6 +152,18 @@ def test_restart(bus, end):
     getattr(bus, end)()
     bus.start()
     expect_all(publisher, subscriber)
+
+
+def test_subscriber_has_yet_to_reconnect(bus):
+    """After a restart, busd overwrites nothing before the subscribers have had time to return."""
+    bus.start()
+    publisher = Program(bus)
+    publisher(f"{WAITING}; publish(p, range({KEPT}))")
+    bus.stop()
+
+    publisher("began = time.monotonic()")
+    bus.start()
+    assert publisher("publish(p, [0]); time.monotonic() - began") >= 4
 
 
 @pytest.mark.root
