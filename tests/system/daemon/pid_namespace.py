@@ -99,7 +99,7 @@ def test_append_time(bus):
 
 @with_programs
 def test_dead_namesake():
-    """A waiter that is killed does not free the lock of a thread with its id in another container."""
+    """A killed waiter does not free the lock of a thread with its id in another container."""
     with harness.Bus(settings={"append.lock.timeout.ms": 60000}) as bus:
         bus.start()
         programs.define(bus, programs.topic(TRUST))

@@ -123,7 +123,7 @@ def test_replaced_writer(bus):
     sensor.overwrite(b"former", b"forged")
     assert Program(bus, PANEL).read("later") == ["later"]
     sensor.begin("p.send('t', 'revoked')")
-    assert "TOPIC_AUTHORIZATION_FAILED" in sensor.result()[1]
+    assert "AuthorizationError" in sensor.result()[1]
 
 
 @pytest.mark.parametrize("size", [16, FRAME_BYTES])

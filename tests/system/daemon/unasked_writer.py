@@ -31,7 +31,7 @@ def start_writer(bus, kind, memory="4m"):
 @KINDS
 @pytest.mark.parametrize("lack", ["use_up_descriptors()", "limit_address_space(4 << 20)"])
 def test_cannot_map(bus, kind, lack):
-    """A writer that cannot map the log sends via busd, and `client list` says so: {kind}, {lack}."""
+    """A writer that cannot map the log sends via busd, as `client list` shows: {kind}, {lack}."""
     writer = start_writer(bus, kind, memory="256m")
     writer.run(lack)
     writer.send("first", "second")
@@ -60,12 +60,13 @@ def test_loans(bus, kind):
     """Open loans hold up neither each other nor another process: {kind}."""
     writer = start_writer(bus, kind)
     writer.send("first")
-    writer.run("a, b = p.loan('t', 1), p.loan('t', 1); a.value[:] = b'a'; b.value[:] = b'b'")
+    writer.run("q = shmbus.Producer({}); q.send('t', 'second')")
+    writer.run("a, b = p.loan('t', 1), q.loan('t', 1); a.value[:] = b'a'; b.value[:] = b'b'")
     Program(bus, SENSOR).send("between")
 
     with bus.paused():
         writer.run("b.commit(); a.commit()")
-    assert Program(bus, PANEL).read("a") == ["first", "between", "b", "a"]
+    assert Program(bus, PANEL).read("a") == ["first", "second", "between", "b", "a"]
 
 
 def test_busd_is_down(bus):
