@@ -147,13 +147,17 @@ def test_only_its_records_are_copied(bus, size):
 def test_corrupt_batch_is_dropped(bus, size, reader):
     """Readers pass a batch that its writer has overwritten, without an error: {reader}, {size}."""
     define(bus, topic(memory="16m"))
-    sensor = Program(bus, SENSOR)
+    sensor, panel = Program(bus, SENSOR), Program(bus, PANEL)
+
+    # A reader that is in the segment already must find the corruption itself.
+    sensor.send("first")
+    panel.run("consumer = open_consumer('t'); receive(consumer, 'first')")
     sensor.run(f"p.send('t', bytes({size}) + b'tail')")
     sensor.send("intact", size=size)
     sensor.overwrite(b"tail", b"oops")
 
     if reader == "libbus":
-        assert Program(bus, PANEL).read("intact") == ["intact"]
+        assert panel.run("receive(consumer, 'intact')") == ["intact"]
     else:
         assert bus.busctl("consume", "-e", "-X", "direct=never", "t").stdout.split() == ["intact"]
     bus.busd.wait_for_line("t-0: its sole writer has stored an invalid batch")
