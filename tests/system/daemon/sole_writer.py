@@ -159,7 +159,8 @@ def test_corrupt_batch_is_dropped(bus, size, reader):
     if reader == "libbus":
         assert panel.run("receive(consumer, 'intact')") == ["intact"]
     else:
-        assert bus.busctl("consume", "-e", "-X", "direct=never", "t").stdout.split() == ["intact"]
+        values = bus.busctl("consume", "-e", "-X", "direct=never", "t").stdout.split()
+        assert values in (["first", "intact"], ["intact"])  # busd may have found it already
     bus.busd.wait_for_line("t-0: its sole writer has stored an invalid batch")
     sensor.send("next")
     assert Program(bus, PANEL).read("next") == ["intact", "next"]
