@@ -42,7 +42,7 @@ class LossTest(PubSubTest):
             publisher.publish(PIECE)
 
         self.assertEqual(slow.lost_messages(), 0)
-        with self.warns("skipped offsets"), slow:
+        with self.assertLogs("shmbus", "WARNING"), slow:  # the poll may pass several gaps
             first = slow.poll(TIMEOUT).offset()
             self.assertGreater(first, 0)
             self.assertEqual(slow.lost_messages(), first)
