@@ -15,7 +15,7 @@ import tutorial
 
 SENSOR, PANEL, OTHER = 70301, 70302, 70303
 NEEDS = [pytest.mark.root, *tutorial.NEEDS]
-LOOP = harness.SOURCE / "tests/system/lib/program_loop.py"
+LOOP = harness.SOURCE / "tests/system/daemon/program_loop.py"
 
 
 def define(bus, text):
