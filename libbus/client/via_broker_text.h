@@ -8,6 +8,6 @@
  * Returns a static text that gives an enum via_broker_reason, and what would change it.
  * `reason` may be any number, since it comes from busd. Thread: any.
  */
-const char *via_broker_reason_text(int reason);
+const char *via_broker_text(int reason);
 
 #endif
