@@ -61,7 +61,7 @@ def test_direct_reader(bus):
     expect(bus, identity, ("t", "read", "direct", 1, 3))
     rows = [line.split() for line in bus.busctl("client", "list").stdout.splitlines()]
     row = ["1", USER, str(identity["pid"]), "member", "-", "reader", "-", "t", "read", "direct"]
-    assert row + ["1", "3", "0", "0"] in rows, rows
+    assert row + ["1", "3", "0", "0", "-"] in rows, rows
 
     bus.kill()
     bus.start()
