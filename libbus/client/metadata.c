@@ -114,6 +114,11 @@ static int
 check_described_partition(const struct describe_topic_partitions_response *body, const char *topic,
     int32_t partition, enum bus_acl_operation operation)
 {
+    static const char *const verbs[] = {
+        [BUS_ACL_READ] = "read",
+        [BUS_ACL_WRITE] = "write",
+        [BUS_ACL_DESCRIBE_CONFIGS] = "see the settings of",
+    };
     const struct describe_topic_partitions_response_topic *found = body->topics;
     if (body->topics_count != 1 || found->error_code == BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION)
         return metadata_unknown_topic_error(topic);
@@ -125,7 +130,7 @@ check_described_partition(const struct describe_topic_partitions_response *body,
             BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION, "topic %s has no partition %d", topic, partition);
     if (!(found->topic_authorized_operations & 1 << operation))
         return hint_at_roles(err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED,
-            "not authorized to %s topic %s", operation == BUS_ACL_READ ? "read" : "write", topic));
+            "not authorized to %s topic %s", verbs[operation], topic));
     return 0;
 }
 

@@ -30,10 +30,10 @@ int metadata_find_in_poll(
     struct bus *bus, const char *name, int64_t deadline_ns, struct metadata_topic *topic);
 
 /**
- * Checks that a partition exists, and that the client has the right BUS_ACL_READ or BUS_ACL_WRITE
- * on it. Unlike an attempt, this leaves no denial in the log of busd. Fails with
- * UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, or an error of conn_call(), which gets
- * `flags`. Thread: any. Blocks: until `deadline_ns`.
+ * Checks that a partition exists, and that the client has the right BUS_ACL_READ, BUS_ACL_WRITE or
+ * BUS_ACL_DESCRIBE_CONFIGS on it. Unlike an attempt, this leaves no denial in the log of busd.
+ * Fails with UNKNOWN_TOPIC_OR_PARTITION, TOPIC_AUTHORIZATION_FAILED, or an error of conn_call(),
+ * which gets `flags`. Thread: any. Blocks: until `deadline_ns`.
  */
 int metadata_check_access(struct bus *bus, const char *topic, int32_t partition,
     enum bus_acl_operation operation, unsigned flags, int64_t deadline_ns);

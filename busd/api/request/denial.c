@@ -207,7 +207,7 @@ is_declaration_of_sender(const struct api_request *r, const struct acl_action *a
 /**
  * Returns true if a local client requests settings that libbus can do without, and no deny ACL
  * applies. A producer does so for the limits of its topic, and a user of a queue for those of the
- * queue. A table or a lock needs the settings of its compacted topic.
+ * queue's group. A table or a lock needs the settings of its compacted topic.
  */
 static bool
 is_optional_settings_query(const struct api_request *r, const struct acl_action *action)
@@ -220,10 +220,11 @@ is_optional_settings_query(const struct api_request *r, const struct acl_action 
         return false;
 
     struct topic_access access = authorize_topic(r->api, r->session, topic);
-    if (settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, action->name))
-        return access.read || access.via_broker;
-    return action->resource == ACL_TOPIC && access.via_broker &&
-           !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact");
+    if (action->resource == ACL_TOPIC)
+        return access.via_broker &&
+               !settings_list_has(&topic->settings, TOPIC_CLEANUP_POLICY, "compact");
+    return (access.read || access.via_broker) &&
+           settings_list_has(&topic->settings, TOPIC_RETENTION_QUEUES, action->name);
 }
 
 int

@@ -146,6 +146,10 @@ def test_no_false_denials(host):
     denials = re.findall(".* denied .*", host.bus.busd.err()[start:])
     assert all("write to topic frames" in line for line in denials), denials
 
+    # A command that fails for want of the right is logged with the remedy.
+    host.deny("analytics", "topic describe chores")
+    host.bus.busd.wait_for_line("denied DescribeConfigs")
+
 
 def test_monitor(host):
     """A monitor sees the problems and the lag of a closed queue and group, but no record."""
