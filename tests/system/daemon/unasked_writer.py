@@ -69,6 +69,43 @@ def test_loans(bus, kind):
     assert Program(bus, PANEL).read("a") == ["first", "second", "between", "b", "a"]
 
 
+def map_spare(writer):
+    """Sends until the writer has its next segment too, and so needs busd for nothing but space."""
+    harness.until(lambda: writer.send("x") or len(writer.files()) > 1, "the spare segment")
+
+
+@KINDS
+def test_outruns_busd(bus, kind):
+    """Records that find no space wait in memory, even with max.block.ms=0: {kind}."""
+    writer = start_writer(bus, kind)
+    writer.run("p = shmbus.Producer({'max.block.ms': 0})")
+    map_spare(writer)
+    with bus.paused():
+        writer.run("for _ in range(60): p.produce('t', bytes(100_000))")
+        assert writer.run("p.flush(0.1)") > 0
+    assert writer.run("p.flush()") == 0
+
+
+@KINDS
+@pytest.mark.parametrize("lack", ["space", "a mapping"])
+def test_busd_hangs(bus, kind, lack):
+    """While busd hangs, produce() does not wait for each record: {kind}, without {lack}."""
+    writer = start_writer(bus, kind)
+    writer.send("first")
+    if lack == "space":
+        map_spare(writer)
+    else:
+        directory = writer.files()[0].resolve().parent
+        harness.until(lambda: list(directory.glob("spare-*")), "the spare segment")
+
+    count_sleeps = "resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw"
+    before = writer.run(count_sleeps)
+    with bus.paused():
+        writer.run("for _ in range(300): p.produce('t', bytes(20_000)); time.sleep(0.001)")
+    assert writer.run(count_sleeps) - before < 1500  # a wait for the append polls 3000 times
+    assert writer.run("p.flush()") == 0
+
+
 def test_busd_is_down(bus):
     """A sole writer on the host, or with direct=require, goes on while busd is down."""
     define(bus, topic())
