@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The rules of <bus/table.h>, one by one. model.py combines them at random."""
 
+import pwd
 import re
 import shutil
 import signal
@@ -504,6 +505,17 @@ def test_alter_retention(bus, name, command):
     bus.busctl(*({"NAME": name, "FILE": path}.get(word, word) for word in command.split()))
     put(client, new="2")
     assert handle(bus, name).entries() == {"new": "2"}
+
+
+@pytest.mark.root
+def test_alter_retention_of_other_topic(bus, name):
+    """The right to alter the settings of a topic that is no table suffices for its retention."""
+    bus.busctl("topic", "create", name)
+    user = pwd.getpwuid(harness.NOBODY).pw_name
+    bus.busctl("acl", "add", user, "-t", name, "-o", "alter-configs", "-x", "-y")
+    alter = "topic", "alter", name, "-c", "retention.ms=1h"
+    done = bus.run(bus.program("busctl"), "--socket", bus.socket, *alter, preexec=harness.drop_root)
+    assert done.returncode == 0, done
 
 
 def test_changelog_keeps_old_records(bus, name):

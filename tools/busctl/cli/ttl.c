@@ -117,15 +117,16 @@ delete_revivable(
     if (!may_extend_ttl(settings, count, 0))
         return 0;
 
-    int64_t ttl_ms = 0;
-    int rc = table_fetch_ttl(bus, name, &ttl_ms);
-    if (rc <= 0 || ttl_ms == 0 || !may_extend_ttl(settings, count, ttl_ms))
+    /* A changelog has the cleanup policy of a table, and its retention is raised in order to save
+     * its old records. But it keeps the timestamps of its producers. This query comes first,
+     * because it alone needs no further right than the change does. */
+    int rc = has_append_times(bus, name);
+    if (rc <= 0)
         return rc;
 
-    /* A changelog has the cleanup policy of a table, and its retention is raised in order to save
-     * its old records. But it keeps the timestamps of its producers. */
-    rc = has_append_times(bus, name);
-    if (rc <= 0)
+    int64_t ttl_ms = 0;
+    rc = table_fetch_ttl(bus, name, &ttl_ms);
+    if (rc <= 0 || ttl_ms == 0 || !may_extend_ttl(settings, count, ttl_ms))
         return rc;
     return err_prefix(delete_expired(bus, name, ttl_ms), "cannot delete the expired keys");
 }
