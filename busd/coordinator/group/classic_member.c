@@ -347,7 +347,7 @@ continue_session(struct consumer_group *group, int64_t time_ms, const struct gro
     if (ref->generation != (*member)->epoch)
         return err_set(
             BUS_ERR_ILLEGAL_GENERATION, "member %.200s has another generation", ref->member_id);
-    session_timer_start(&(*member)->session, time_ms, (*member)->session_timeout_ms);
+    consumer_restart_session(*member, time_ms);
     return 0;
 }
 

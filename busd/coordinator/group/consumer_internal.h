@@ -151,6 +151,9 @@ bool consumer_admits_topics(
 
 /* ---- consumer.c ------------------------------------------------------------------------------ */
 
+/** Records that a member has been heard from. */
+void consumer_restart_session(struct consumer_member *member, int64_t time_ms);
+
 /** Handles a heartbeat at CONSUMER_EPOCH_JOIN. Returns like consumer_heartbeat(). */
 int consumer_join(struct consumer_group *group, int64_t time_ms, struct consumer_waiter *waiter);
 
