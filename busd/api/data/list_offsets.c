@@ -220,15 +220,16 @@ check_lease(const struct api_request *r, const struct cached_log *log)
 }
 
 /**
- * A tool that lists the topics requests the offsets of all that it sees. Those may include topics
- * that the client may only write, which is no reason to log a denial.
+ * `busctl topic list` requests the offsets of all topics that it sees. Those may include topics
+ * that the client may only write, which is no reason to log a denial. A Kafka consumer of several
+ * topics does fail here.
  */
 static int
 check_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
 {
     const struct list_offsets_request *request = r->message;
-    if (request->topics_count > 1 && !request_may_see_offsets(r, topic) &&
-        request_may_describe(r, topic))
+    bool is_listing = request->topics_count > 1 && r->session->listener_kind == API_LISTENER_UNIX;
+    if (is_listing && !request_may_see_offsets(r, topic) && request_may_describe(r, topic))
         return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "not authorized to read the topic");
     return check_topic_describe(r, topic);
 }

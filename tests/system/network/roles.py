@@ -23,6 +23,7 @@ GROUPS = {"shmbus": 61010, "shmbus-monitor": 61013}
 MEMBERS = {"monitor": ["shmbus-monitor"], "operator": ["shmbus", "shmbus-monitor"]}
 
 JOIN_GROUP, LEAVE_GROUP, SASL_HANDSHAKE, INIT_PRODUCER_ID, SASL_AUTHENTICATE = 11, 13, 17, 22, 36
+LIST_OFFSETS = 2
 GROUP_DENIED = 30
 UNIT = "Warehouse " * 5 + "#1; north"
 
@@ -149,6 +150,20 @@ def test_no_false_denials(host):
     # A command that fails for want of the right is logged with the remedy.
     host.deny("analytics", "topic describe chores")
     host.bus.busd.wait_for_line("denied DescribeConfigs")
+
+
+def test_denied_offsets_of_kafka_client():
+    """A Kafka consumer may fail at the offsets of its topics, and the log must say why."""
+    with harness.Bus(settings={"listeners": "127.0.0.1:0"}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "a", "b", "-c", "access.read=self")
+        topics = b"".join(wire.text(name) + struct.pack(">iiq", 1, 0, -1) for name in "ab")
+        address = bus.kafka()[0]
+        with harness.as_user(UIDS["eve"]):
+            client = wire.Client(address)
+        with client:
+            client.request(LIST_OFFSETS, 1, struct.pack(">ii", -1, 2) + topics)
+        bus.busd.wait_for_line("denied ListOffsets")
 
 
 def test_monitor(host):
