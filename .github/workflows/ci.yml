@@ -51,6 +51,8 @@ jobs:
           git config --system --add safe.directory "$GITHUB_WORKSPACE"
 
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0 # tests/lint/tidy.sh compares the tree with a release
 
       - name: Install micromamba, for a current librdkafka
         uses: mamba-org/setup-micromamba@v2

@@ -29,14 +29,15 @@ STYLE_LINTS = \
 	tests/lint/mypy.sh \
 	tests/lint/python.sh \
 	tests/lint/reference.sh \
-	tests/lint/shell.sh
+	tests/lint/shell.sh \
+	tests/lint/tidy.sh
 check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
 
 # The script runs at the top of the source tree, so the paths are absolute.
 analyze: $(BUILT_SOURCES)
 	@FILES='$(FILES)' $(BASH) $(srcdir)/tests/lint/analyze.sh -std=c11 -D_GNU_SOURCE $(DEFS) \
-		-Ilibbus -Ibusd -Itools -I$(abs_builddir) -I$(abs_builddir)/libbus -I$(abs_builddir)/busd \
+		-Ilibbus -Ibusd -Itools -Itests -I$(abs_builddir) -I$(abs_builddir)/libbus -I$(abs_builddir)/busd \
 		$(RAFT_CFLAGS) $(PYTHON_CPPFLAGS) $(MOSQUITTO_CPPFLAGS) $(CPPFLAGS) \
 		-DWEB_DIR='""' -DCHART_JS='""'
 PHONY += analyze check-style
