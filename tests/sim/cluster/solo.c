@@ -278,7 +278,7 @@ build_batch(const struct user *user)
         .key_bytes = -1,
         .value = value,
         .value_bytes = (int32_t)random_between(16, sizeof value)};
-    strcpy(value, user->signature);
+    snprintf(value, sizeof value, "%s", user->signature);
 
     struct batch_builder builder;
     const void *built;
@@ -465,7 +465,7 @@ inject_fault(void)
         break;
     case 3:
         SIM_TRACE("fault: both users may write");
-        strcpy(writers, "self,user:1001,user:1002");
+        snprintf(writers, sizeof writers, "self,user:1001,user:1002");
         break;
     case 4:
         SIM_TRACE("fault: the sole writer stores an invalid batch");

@@ -32,7 +32,7 @@ for total in range({EACH * PUBLISHERS}):
     assert number == expected[name], (name, number, expected, s.lost_messages())
     expected[name] += 1
     if random.randrange(2000) == 0:
-        time.sleep(0.01)  # so that each subscriber is sometimes the slowest
+        sum(range(500000))  # work, so that each subscriber is sometimes the slowest
 s.lost_messages()
 """
 

@@ -13,6 +13,13 @@ LARGE = bytes(2 << 20)  # more than a new topic accepts
 PIECE = bytes(30_000)  # two fit into a segment of the smallest topic
 
 
+async def start_tasks():
+    """Returns when the tasks that were just created have taken their first step."""
+    has_run = asyncio.Event()
+    asyncio.get_running_loop().call_soon(has_run.set)
+    await has_run.wait()
+
+
 class SizeTest(PubSubTest):
     def test_a_large_message_enlarges_the_topic(self):
         for codec in "none", "zstd":
@@ -88,7 +95,7 @@ class ReadersTest(PubSubTest):
             self.assertFalse(await publisher.wait_for_subscribers_async(timeout=0))
             one = asyncio.create_task(publisher.wait_for_subscribers_async(timeout=TIMEOUT))
             two = asyncio.create_task(publisher.wait_for_subscribers_async(2))
-            await asyncio.sleep(0)  # starts both
+            await start_tasks()
 
             self.subscriber(self.missing)
             self.assertTrue(await one and await publisher.has_subscribers_async())
@@ -132,7 +139,7 @@ class WaitingTest(PubSubTest):
         async def main():
             # The first message finds the topic full, and must not block the loop.
             task = asyncio.create_task(publish())
-            await asyncio.sleep(0)
+            await start_tasks()
             for offset in range(count + 50):
                 self.assertEqual((await subscriber.__anext__()).offset(), offset)
             await task
