@@ -106,6 +106,36 @@ def test_readers_that_are_not_awaited(bus):
     assert program(f"publish(p, range({SENT})); numbers(a, 1)") == [SENT - 1]
 
 
+def test_order_without_idempotence(bus):
+    """A small message that still fits does not overtake one that waits."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news')")
+    publisher(f"{WAITING}; p.wait_for_subscribers(); publish(p, range({KEPT}))")
+    publisher("q = Producer({'when.full': 'wait', 'acks': 1, 'direct': 'never'})")
+    publisher(f"q.produce('news', b'%10000d' % {KEPT}); q.flush(0)")
+    publisher(f"q.produce('news', b'{KEPT + 1}'); q.flush(0.1)")
+    assert subscriber(f"numbers(s, {KEPT + 2})") == list(range(KEPT + 2))
+
+
+def test_recreated_topic(bus):
+    """A subscriber's position in a deleted topic does not count for the next one of that name."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news', 'other')")
+    publisher(f"{WAITING}; p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+    expect_all(publisher, subscriber)
+
+    bus.busctl("topic", "delete", "--yes", "news")
+    publisher(WAITING)
+    # The first call sends a report, and the second returns after busd has handled that.
+    subscriber("s.unsubscribe('other'); s.subscribe('other')")
+    start_until_full(bus, publisher)
+    assert "has not read" in Program(bus).error(f"{IMPATIENT}; publish(impatient, [0])")
+    expect_all(publisher, subscriber)
+
+
 def test_loans_and_growth(bus):
     """Loans wait too, and a topic that grows meanwhile keeps what is unread."""
     bus.start()
@@ -191,11 +221,12 @@ def test_cluster(direct):
         brokers.node(1).busctl("topic", "create", "news", "-r", 3, "--memory", "256k")
         leader = brokers.leader("news")
         subscriber = Program(leader)
-        subscriber(f"s = Subscriber('news', config={{'direct': '{direct}'}})")
+        subscriber("s = Subscriber('news')")
 
         for host in leader, brokers.others(leader)[0]:
             publisher = Program(host)
-            publisher("p = Publisher('news', when_full='wait'); p.wait_for_subscribers()")
+            publisher(f"p = Publisher('news', {{'direct': '{direct}'}}, when_full='wait')")
+            publisher("p.wait_for_subscribers()")
             end = leader.partitions("news")[0]["end_offset"]
             publisher.start("publish(p, range(40))")
             brokers.until(lambda: leader.partitions("news")[0]["end_offset"] >= end + 12, "a wait")
