@@ -30,8 +30,9 @@ def metric(bus):
 def overtake(bus, publisher):
     """Publishes more than the topic keeps. Returns the number of messages that are deleted."""
     publisher(f"publish(p, range({SENT}))")
+    end = bus.partitions("news")[0]["end_offset"]
     return harness.until(
-        lambda: (start := bus.partitions("news")[0]["start_offset"]) >= SENT - 18 and start,
+        lambda: (start := bus.partitions("news")[0]["start_offset"]) >= end - 18 and start,
         "retention",
     )
 
@@ -63,6 +64,7 @@ def test_same_number_everywhere(bus, first):
     assert lost > 0 and subscriber("s.lost_messages()") == lost
     bus.wait_problem("subscriber_overtaken", text=f"{subscriber.process.pid}")
     assert "in news" in bus.problem("subscriber_overtaken")
+    assert first == "subscriber" or "memory.bytes" in subscriber.process.err()
     assert listed_losses(bus) == [lost] and metric(bus) == lost
 
     subscriber.process.kill()
@@ -147,7 +149,7 @@ def test_cluster():
         leader = brokers.leader("news")
         host = brokers.others(leader)[0]
         publisher, subscriber = Program(leader), Program(host)
-        subscriber("s = Subscriber('news', config={'direct': 'never'})")
+        subscriber("s = Subscriber('news')")
         publisher("p = Publisher('news')")
         with subscriber.stopped():
             overtake(leader, publisher)
@@ -156,3 +158,10 @@ def test_cluster():
         assert lost > 0 and subscriber("s.lost_messages()") == lost
         host.wait_problem("subscriber_overtaken")
         assert listed_losses(leader) == [lost]
+
+        # The history that it has missed is no loss, although only the leader knows where it ends.
+        subscriber("s.close(); s = Subscriber('news', start='all')")
+        with subscriber.stopped():
+            overtake(leader, publisher)
+        first, lost = subscriber("numbers(s, 1)[0], s.lost_messages()")
+        assert lost == first > 0
