@@ -8,12 +8,14 @@
  */
 #include "api/data/isolation.h"
 #include "api/request/checks.h"
+#include "api/request/denial.h"
 #include "api/request/handlers.h"
 #include "api/request/metadata_topic.h"
 #include "api/request/partition_iter.h"
 #include "api/request/request_job.h"
 #include "base/err.h"
 #include "base/math.h"
+#include "metadata/image.h"
 #include "partition/log_cache.h"
 #include "protocol/wire.h"
 #include "replication/read_wait.h"
@@ -230,7 +232,7 @@ check_may_see_offsets(const struct api_request *r, const struct topic_image *top
     const struct list_offsets_request *request = r->message;
     bool is_listing = request->topics_count > 1 && r->session->listener_kind == API_LISTENER_UNIX;
     if (is_listing && !request_may_see_offsets(r, topic) && request_may_describe(r, topic))
-        return err_set(BUS_ERR_TOPIC_AUTHORIZATION_FAILED, "not authorized to read the topic");
+        return deny_listed_offsets(r, topic->name);
     return check_topic_describe(r, topic);
 }
 

@@ -270,3 +270,10 @@ deny_request(const struct api_request *r, enum bus_err code, const char *format,
         request_name(r), client, is_named ? "the client" : "", reason);
     return err_set(code, "%s", message);
 }
+
+int
+deny_listed_offsets(const struct api_request *r, const char *topic)
+{
+    trace(TRACE_DEBUG, "the offsets of %s are hidden from %.80s", topic, r->session->name);
+    return err_set(resources[ACL_TOPIC].error, "not authorized to read topic %s", topic);
+}

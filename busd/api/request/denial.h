@@ -27,4 +27,10 @@ int deny_operation(const struct api_request *r, enum acl_operation operation,
 int deny_request(const struct api_request *r, enum bus_err code, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
+/**
+ * Withholds the offsets of a topic from a listing, which succeeds without them. Logs that only for
+ * debugging. Returns -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
+ */
+int deny_listed_offsets(const struct api_request *r, const char *topic);
+
 #endif
