@@ -101,7 +101,7 @@ def test_busd_hangs(bus, kind, lack):
     count_sleeps = "resource.getrusage(resource.RUSAGE_THREAD).ru_nvcsw"
     before = writer.run(count_sleeps)
     with bus.paused():
-        writer.run("for _ in range(300): p.produce('t', bytes(20_000)); time.sleep(0.001)")
+        writer.run("for _ in range(300): p.produce('t', bytes(20_000)); sum(range(50_000))")
     assert writer.run(count_sleeps) - before < 1500  # a wait for the append polls 3000 times
     assert writer.run("p.flush()") == 0
 
