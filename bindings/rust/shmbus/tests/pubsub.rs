@@ -91,10 +91,10 @@ fn a_subscriber_counts_its_loss() -> Result<()> {
 fn a_publisher_finds_its_subscribers() -> Result<()> {
     let config = Config::new();
     let bus = Bus::open(&config)?;
-    let publisher = Publisher::new(&bus, "watched", &config)?;
+    let publisher = Publisher::new(&bus, "subscribed", &config)?;
     assert!(!publisher.wait_for_subscribers(1, Duration::ZERO)?);
 
-    let subscriber = Subscriber::new(&bus, &["watched"], &config)?;
+    let subscriber = Subscriber::new(&bus, &["subscribed"], &config)?;
     assert!(publisher.wait_for_subscribers(1, PATIENCE)? && publisher.has_subscribers()?);
     assert!(!publisher.wait_for_subscribers(2, Duration::ZERO)?);
 
