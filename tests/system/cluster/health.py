@@ -56,9 +56,12 @@ def test_clients_of_other_brokers(brokers):
     harness.until(lambda: third.partitions("far")[0]["end_offset"] == 7, "the records")
     reader = Member(origin)
     reader.do("assign far 0 2")
+    reason = "the local broker does not lead the partition: run the program on the leader's host"
+    writes = "far", "write", "busd", 1, None, None, None, reason
+    reads = "far", "read", "busd", 1, 5, 0, 0, None
     expected = {
-        writer.popen.pid: (origin.node, "worker", [("far", "write", "busd", 1, None, None)]),
-        reader.process.popen.pid: (origin.node, "member", [("far", "read", "busd", 1, 5, 0)]),
+        writer.popen.pid: (origin.node, "worker", [writes]),
+        reader.process.popen.pid: (origin.node, "member", [reads]),
     }
 
     def listed():
