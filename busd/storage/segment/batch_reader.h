@@ -51,6 +51,9 @@ void batch_reader_fini(struct batch_reader *reader);
  */
 int batch_reader_next(struct batch_reader *reader);
 
+/** Returns the current batch if the read buffer has all of it, or else NULL. */
+const uint8_t *batch_reader_buffered(const struct batch_reader *reader);
+
 /** Computes the CRC of a batch that lies in [position, end). Returns 0 or a read error. */
 int batch_reader_crc(struct batch_reader *reader, int64_t position, int64_t end, uint32_t *crc);
 
