@@ -87,6 +87,22 @@ def test_outruns_busd(bus, kind):
 
 
 @KINDS
+def test_backlog_shares_batches(bus, kind):
+    """Records that wait for space share batches, and keep their order: {kind}."""
+    writer = start_writer(bus, kind)
+    map_spare(writer)
+    with bus.paused():
+        writer.run("for _ in range(60): p.produce('t', bytes(100_000))")
+        writer.run("for n in range(5000): p.produce('t', str(n))")
+    assert writer.run("p.flush()") == 0
+
+    counters = writer.run("p.counters()")
+    assert counters["records"] - counters["batches"] > 4900, counters
+    values = bus.busctl("consume", "-e", "t").stdout.split("\n")[-5001:-1]
+    assert values == [str(n) for n in range(5000)]
+
+
+@KINDS
 @pytest.mark.parametrize("lack", ["space", "a mapping"])
 def test_busd_hangs(bus, kind, lack):
     """While busd hangs, produce() does not wait for each record: {kind}, without {lack}."""
