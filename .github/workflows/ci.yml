@@ -52,7 +52,7 @@ jobs:
 
       - uses: actions/checkout@v4
         with:
-          fetch-depth: 0 # tests/lint/tidy.sh compares the tree with a release
+          fetch-depth: 0 # tests/lint/analyze.sh compares the tree with a release
 
       - name: Install micromamba, for a current librdkafka
         uses: mamba-org/setup-micromamba@v2

@@ -2,9 +2,20 @@
 # SPDX-License-Identifier: Apache-2.0
 # Runs clang-tidy, with the checks in .clang-tidy, on the C code of the product. `make analyze` passes
 # the compiler's flags as arguments. FILES selects sources, as patterns from the top of the tree.
+#
+# The whole product takes too long for each change. So `make check-style`, which passes no arguments,
+# selects the sources that were added after 0.5.0, tests included.
 . "$(dirname "$0")/files.sh"
 
 require_version clang-tidy 14.0.6
+if [ $# -eq 0 ]; then
+    release=508b536b
+    git -c safe.directory='*' cat-file -e "$release^{commit}" 2>/dev/null ||
+        { echo "needs the history of the repository, to find the new files" && exit 77; }
+    added=$(git -c safe.directory='*' diff --name-only --no-renames --diff-filter=A "$release" -- '*.c')
+    exec make -s -C "${top_builddir:?run by make check}" analyze FILES="${added//$'\n'/ }"
+fi
+
 read -ra patterns <<<"${FILES:-bindings/python/src/*.c busd/*.c libbus/*.c tools/*.c}"
 mapfile -t sources < <(files "${patterns[@]}")
 [ "${#sources[@]}" -gt 0 ] || { echo "no tracked file matches ${patterns[*]}" >&2 && exit 2; }

@@ -23,14 +23,14 @@ TESTS += $(LINTS)
 
 # Third-party formatters and linters, in pinned versions. `make check` does not depend on them.
 STYLE_LINTS = \
+	tests/lint/analyze.sh \
 	tests/lint/clippy.sh \
 	tests/lint/format.sh \
 	tests/lint/groff.sh \
 	tests/lint/mypy.sh \
 	tests/lint/python.sh \
 	tests/lint/reference.sh \
-	tests/lint/shell.sh \
-	tests/lint/tidy.sh
+	tests/lint/shell.sh
 check-style:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(STYLE_LINTS)' check_PROGRAMS= check_LTLIBRARIES=
 
@@ -42,6 +42,6 @@ analyze: $(BUILT_SOURCES)
 		-DWEB_DIR='""' -DCHART_JS='""'
 PHONY += analyze check-style
 
-EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h tests/lint/analyze.sh \
+EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h \
 	tests/lint/files.sh tests/lint/layers.awk tests/lint/producer_calls.awk \
 	tests/lint/producer_parts.awk
