@@ -19,7 +19,9 @@ bus = harness.Bus(settings=harness.SMALL_SEGMENTS)
 def library(*arguments, stdin=None):
     script = harness.SOURCE / "tests/interop/mcap/library.js"
     env = {**os.environ, "NODE_PATH": str(MODULES)}
-    done = bus.run("node", script, *arguments, env=env, stdin=stdin)
+
+    # Node.js can deadlock at its exit, if a compiler thread then waits for a garbage collection.
+    done = bus.run("node", "--single-threaded", script, *arguments, env=env, stdin=stdin)
     assert done.returncode == 0, done.stderr[-2000:]
     return done.stdout
 
