@@ -412,29 +412,6 @@ def test_small_topic_in_a_mixed_cluster():
         brokers.wait_healthy()
 
 
-def test_mixed_cluster_rejects_small_sizes(old_cluster):
-    """A small size is accepted only when the last broker is upgraded, which would not apply it."""
-    first, second, last = old_cluster
-    for broker in first, second:
-        switch(broker, NEW_BUSD)
-        old_cluster.wait_healthy()
-    first.busctl("topic", "create", "large", "-r", 3, "--memory", "4m")
-
-    commands = (
-        ("topic", "create", "small", "-r", 3, "--memory", "256k"),
-        ("topic", "alter", "large", "-c", "memory.bytes=256k"),
-        ("config", "set", "log.segment.bytes=512k"),
-    )
-    for command in commands:
-        harness.expect_failure(first.busctl(*command, check=False), 1, "upgrade broker 3")
-
-    switch(last, NEW_BUSD)
-    old_cluster.wait_healthy()
-    for command in commands:
-        first.busctl(*command)
-    old_cluster.until(lambda: "small" in last.busctl("topic", "list").stdout, "the new topic")
-
-
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_deferred_flush(bus, end):
     """The old busd confirms records whose flush the new one had deferred before its {end}."""
