@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The image of busd, shmbusctl and shmbus-forward; see docs/how-to/containers.md.
+# The image of busd, shmbusctl and shmbus-forward; see docs/containers.md.
 #
 #     docker build -f Containerfile -t shmbus .
 #     docker build -f Containerfile --target bundle --output build .    # only the bundle

@@ -88,7 +88,7 @@ CHECK_NEEDS = link-installed-programs
 link-installed-programs:
 	@PATH=$$PATH:/usr/local/sbin:/usr/sbin; \
 	daemon=`command -v busd` && tool=`command -v shmbusctl` || { \
-		echo "the tests need busd and shmbusctl in PATH; see the bundle in docs/how-to/install.md" >&2; \
+		echo "the tests need busd and shmbusctl in PATH; see the bundle in docs/install.md" >&2; \
 		exit 1; }; \
 	$(MKDIR_P) busd tools/busctl && ln -sf "$$daemon" busd/busd && \
 	ln -sf "$$tool" tools/busctl/busctl && ln -sf "$$tool" tools/busctl/shmbusctl

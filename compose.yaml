@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# A cluster of three brokers on one machine, for development; see docs/how-to/containers.md.
+# A cluster of three brokers on one machine, for development; see docs/containers.md.
 #
 #     docker compose up -d --build
 #     kcat -b 127.0.0.1:19092 -L

@@ -232,7 +232,7 @@ PKG_CHECK_MODULES([RAFT], [raft = 0.22.1], [],
 On Debian 13: apt-get install libraft-dev. On Debian 12 and Ubuntu, ./quickstart build unpacks it
 into build/raft; add that directory to PKG_CONFIG_PATH. Its source is the tag v0.22.1 of the project
 cowsql/raft. Do not use the development branch, which has the same number but another API.
-To build only the client library, use --disable-daemon. See docs/how-to/install.md.])])
+To build only the client library, use --disable-daemon. See docs/install.md.])])
 SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])

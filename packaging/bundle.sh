@@ -42,7 +42,7 @@ install_files() {
     # shellcheck disable=SC2016 # pkg-config expands it
     sed -i -e 's,^prefix=.*,prefix=${pcfiledir}/../..,' -e '/\.private:/d' \
         "$bundle/lib/pkgconfig/libbus.pc"
-    cp "$top/LICENSE" "$top/docs/how-to/install.md" "$licenses/.."
+    cp "$top/LICENSE" "$top/docs/install.md" "$licenses/.."
 }
 
 # The bundle may be unpacked into /usr/local, or come first in PATH. The short name busctl would then

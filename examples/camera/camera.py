@@ -4,7 +4,7 @@
 
 usage: camera.py COUNT
 
-Sends COUNT frames to camera.frames, 30 a second. docs/tutorials/camera.md creates that topic.
+Sends COUNT frames to camera.frames, 30 a second. examples/camera/README.md creates that topic.
 """
 
 import sys

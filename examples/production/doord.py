@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Serves the requests to move the door. See docs/how-to/production.md."""
+"""Serves the requests to move the door. See docs/one-host.md."""
 
 import shmbus
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Opens the door while it is warm. See docs/how-to/production.md."""
+"""Opens the door while it is warm. See docs/one-host.md."""
 
 import signal
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Sends a temperature each second. See docs/how-to/production.md."""
+"""Sends a temperature each second. See docs/one-host.md."""
 
 import random
 import time

@@ -87,7 +87,7 @@ report_missing() {
     [ "${#needed[@]}" -eq 0 ] ||
         fail "some required packages are missing. Install them as root, and run this again:
 $(print_install_command "${needed[@]}")
-See \"Other distributions\" in docs/how-to/install.md."
+See \"Other distributions\" in docs/install.md."
 }
 
 # ---- systems with apt ---------------------------------------------------------------------------
@@ -144,7 +144,7 @@ install_with_apt() {
     if [ -n "$why" ]; then
         [ "${#needed[@]}" -eq 0 ] || fail "some packages are missing, and $why. As root, run:
     apt-get update && apt-get install ${needed[*]}
-Or see \"Without root\" in docs/how-to/install.md."
+Or see \"Without root\" in docs/install.md."
         say "$why; continuing without installing ${extras[*]}"
         return
     fi

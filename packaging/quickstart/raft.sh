@@ -106,6 +106,6 @@ unpack_raft() {
     try_step "unpacking C-Raft from Debian 13 into build/raft" fetch_raft ||
         fail_step "cannot download and verify C-Raft $raft_version, which busd needs; see above.
 Check the network and run apt-get update, or set SHMBUS_DEBIAN_MIRROR to the URL of a Debian mirror.
-See \"C-Raft\" in docs/how-to/install.md."
+See \"C-Raft\" in docs/install.md."
     use_unpacked_raft
 }

@@ -29,7 +29,7 @@ package_manager() {
 
 unsupported() {
     fail "$1
-Nothing was installed. docs/how-to/install.md lists the systems on which shmbus runs."
+Nothing was installed. docs/install.md lists the systems on which shmbus runs."
 }
 
 check_kernel() {

@@ -32,7 +32,7 @@ import pytest
 import toolchain
 
 SOURCES = harness.SOURCE / "tests/bindings/careless_programs"
-DOCUMENT = harness.SOURCE / "docs/reference/delivery.md"
+DOCUMENT = harness.SOURCE / "docs/delivery.md"
 
 PROGRAMS = "sender", "pipeline", "worker", "server"
 PATHS = "direct", "busd"

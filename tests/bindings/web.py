@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the programs of docs/how-to/web.md under the real servers, with the guide's commands."""
+"""Runs the programs of docs/frameworks.md under the real servers, with the guide's commands."""
 
 import concurrent.futures
 import contextlib
@@ -16,7 +16,7 @@ import pytest
 import toolchain
 
 PYTHON = "/usr/bin/python3"  # the interpreter that Debian's packages are installed for
-GUIDE = (harness.SOURCE / "docs/how-to/web.md").read_text()
+GUIDE = (harness.SOURCE / "docs/frameworks.md").read_text()
 COMMANDS = re.findall(r"(?m)^    ((?:gunicorn|uwsgi) .*)", GUIDE)
 MODULES = "django", "fastapi", "flask", "gunicorn", "uvicorn"
 REQUESTS = 16

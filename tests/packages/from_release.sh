@@ -40,18 +40,18 @@ apt-get -q update
 apt-get -qy install python3-venv
 
 SECONDS=0
-unpack=$(commands docs/how-to/install.md '&& cd shmbus-')
+unpack=$(commands docs/install.md '&& cd shmbus-')
 follow_readme bundle "$unpack"
 
 SECONDS=0
-install_wheel=$(commands docs/how-to/install.md 'pip install ./shmbus')
+install_wheel=$(commands docs/install.md 'pip install ./shmbus')
 follow_readme wheel "$install_wheel"
 
 tests/upgrade/packages.sh ./build/previous "$release"
 
 SECONDS=0
 echo 'APT::Get::Assume-Yes "true";' >/etc/apt/apt.conf.d/50yes
-install_packages=$(commands docs/how-to/install.md 'apt-get install ./{')
+install_packages=$(commands docs/install.md 'apt-get install ./{')
 env -C "$release" bash -ec "${install_packages/sudo/}"
 # shellcheck disable=SC2016 # the user's shell expands it
 follow_readme packages 'PATH=$PATH:/usr/sbin'
@@ -59,7 +59,7 @@ follow_readme packages 'PATH=$PATH:/usr/sbin'
 tests/packages/lifecycle.sh "$release" ./build/newer
 
 echo "== the bundle as a service, on the data directory that the packages have left"
-install_bundle=$(commands docs/how-to/install.md '-C /usr/local')
+install_bundle=$(commands docs/install.md '-C /usr/local')
 env -C "$release" bash -ec "$install_bundle"
 [ "$(/usr/local/bin/shmbusctl consume -c 1 kept)" = first ]
 /usr/local/bin/shmbus-forward --version

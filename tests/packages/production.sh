@@ -1,6 +1,6 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Follows docs/how-to/production.md with the packages in /srv/packages, in the container of bare.sh.
+# Follows docs/one-host.md with the packages in /srv/packages, in the container of bare.sh.
 # That calls each phase after a boot of its own, and gives only the first one a network.
 #
 #     production.sh download | first-boot | second-boot
@@ -11,7 +11,7 @@ programs=(door@doord door@panel door@sensor)
 # follow TITLE: runs the commands that a section of the guide gives to root.
 follow() {
     local commands
-    commands=$(sed -n "/^## $1/,/^## /s/^    host-a# //p" docs/how-to/production.md)
+    commands=$(sed -n "/^## $1/,/^## /s/^    host-a# //p" docs/one-host.md)
     [ -n "$commands" ]
     env -C examples/production bash -exc "$commands"
 }

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Checks the promises of docs/reference/compatibility.md against the previous release, which
+"""Checks the promises of docs/limits.md against the previous release, which
 `./quickstart check upgrade` has built. packages.sh does the same with the Debian packages."""
 
 import collections

@@ -84,7 +84,7 @@ class PackageTest(BusTest):
         return [[sys.executable, "-u", "-c", block] for block in blocks]
 
     def test_the_guide_to_scheduled_jobs(self):
-        cancelling, unique, recurring = self.programs("docs/how-to/scheduled-jobs.md")
+        cancelling, unique, recurring = self.programs("docs/queues.md")
         self.assertEqual(self.run_program(*cancelling).stdout, "4102444800000/greeting\n")
         self.run_program(*unique)
 
@@ -101,7 +101,7 @@ class PackageTest(BusTest):
             process.signal(signal.SIGTERM)
             self.assertEqual(process.wait(), 0, process.tail())
 
-        sender, *workers, canceller = self.programs("docs/how-to/queues.md")
+        sender, *workers, canceller = self.programs("docs/queues.md")
         for command in workers:
             self.run_program(*sender)
             worker = self.bus.spawn(command, "worker", env=self.environment())
@@ -109,7 +109,7 @@ class PackageTest(BusTest):
             terminate(worker)
         self.run_program(*canceller)
 
-        server, client, handler = self.programs("docs/how-to/services.md")
+        server, client, handler = self.programs("docs/services.md")
         process = self.bus.spawn(server, "server", env=self.environment())
 
         def call(_):

@@ -203,7 +203,7 @@ class BrokerTest(BusTest):
         need("pytest")
         work = self.bus.directory / "guide"
         work.mkdir()
-        guide = (SOURCE / "docs/how-to/testing.md").read_text()
+        guide = (SOURCE / "docs/testing.md").read_text()
         for name, code in re.findall(r"```\w+\n# (\S+)\n(.*?)```", guide, re.S):
             (work / name).write_text(code)
         env = {**self.environment(), "PATH": f"{BUILD}/tools/busctl:{os.environ['PATH']}"}

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs real workers of Debian's Celery through the promises of docs/how-to/celery.md."""
+"""Runs real workers of Debian's Celery through the promises of docs/frameworks.md."""
 
 import os
 import re
@@ -13,7 +13,7 @@ import pytest
 
 URL = "shmbus.celery.broker://"
 QUEUES = "celery,news:eu,light,all"
-GUIDE = (harness.SOURCE / "docs/how-to/celery.md").read_text()
+GUIDE = (harness.SOURCE / "docs/frameworks.md").read_text()
 DEFINITIONS = re.search(r"(?s)```ini\n(.*?)```", GUIDE)[1]
 
 

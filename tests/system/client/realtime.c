@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Sends and polls as docs/how-to/c.md advises for real-time threads.
+ * Sends and polls as docs/c.md advises for real-time threads.
  * Usage: realtime WARM_UP RECORDS
  *
  * After the warm-up, each call is announced by a write to descriptor -1, so that strace shows which

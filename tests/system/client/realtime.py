@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Counts what a send and a poll cost a real-time thread; see docs/how-to/c.md and realtime.c."""
+"""Counts what a send and a poll cost a real-time thread; see docs/c.md and realtime.c."""
 
 import collections
 import re

@@ -10,7 +10,7 @@ import harness
 import pytest
 
 PROGRAM = harness.BUILD / "tests/system/client/reqrep"
-GUIDE = (harness.SOURCE / "docs/how-to/services.md").read_text()
+GUIDE = (harness.SOURCE / "docs/services.md").read_text()
 
 brokers = cluster.Cluster(2, settings={"cluster.auto.rebalance": "false"})
 

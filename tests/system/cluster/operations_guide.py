@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands of docs/how-to/operate-cluster.md, in their order, against real brokers.
+"""Runs the commands of docs/cluster.md, in their order, against real brokers.
 
 Each host is a directory and a loopback address, which replace the paths and names in the commands.
 This test stands in for systemctl, with the command line of the unit file, and causes the failures
@@ -14,7 +14,7 @@ import cluster
 import harness
 import pytest
 
-GUIDE = (harness.SOURCE / "docs/how-to/operate-cluster.md").read_text()
+GUIDE = (harness.SOURCE / "docs/cluster.md").read_text()
 UNIT = (harness.SOURCE / "busd/shmbus.service.in").read_text()
 RECORDS = sorted(str(n) for n in range(1, 1001))
 

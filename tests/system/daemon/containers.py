@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/how-to/containers.md, with containers that are made of plain namespaces."""
+"""Follows docs/containers.md, with containers that are made of plain namespaces."""
 
 import contextlib
 import ctypes

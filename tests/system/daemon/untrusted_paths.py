@@ -300,7 +300,7 @@ def test_kubernetes_volumes():
     """The guide's init container makes the volumes of Kubernetes usable.
 
     Kubernetes gives a volume to root, and makes an emptyDir writable for all users."""
-    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/how-to/containers.md").read_text())[1]
+    step = re.search(r"- (chown .*)", (harness.SOURCE / "docs/containers.md").read_text())[1]
     step = step.replace("9092", str(harness.NOBODY))
 
     with harness.Bus() as bus:

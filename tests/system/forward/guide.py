@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands and files of docs/how-to/forwarding.md, and then acts as a stolen gateway."""
+"""Runs the commands and files of docs/forwarding.md, and then acts as a stolen gateway."""
 
 import re
 import shlex
@@ -9,7 +9,7 @@ import forwarding
 import harness
 from forwarding import UID, create, expect, send, values
 
-GUIDE = (harness.SOURCE / "docs/how-to/forwarding.md").read_text()
+GUIDE = (harness.SOURCE / "docs/forwarding.md").read_text()
 READINGS = "site7.sensors.temperature"
 PASSWORD = "a long secret"
 

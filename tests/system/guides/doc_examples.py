@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The examples in the help texts, the manual, the headers and docs/how-to/c.md work as written.
+"""The examples in the help texts, the manual, the headers and docs/c.md work as written.
 
 The examples from busctl's help run in bash against a private busd. A wrapper at the front of
 PATH adds --socket, and the test's data directory replaces the default one. The C programs are
@@ -233,8 +233,8 @@ def c_program(text, name, printed):
 
 @pytest.mark.step
 def test_document():
-    """The C example in docs/how-to/c.md."""
-    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
+    """The C example in docs/c.md."""
+    text = (harness.SOURCE / "docs/c.md").read_text()
     bus.busctl("topic", "delete", "users")
     bus.busctl("topic", "create", "users")
     c_program(re.search(r"```c\n(.*?)```", text, re.S)[1], "document", "0 hello\n1 world\n")
@@ -242,10 +242,10 @@ def test_document():
 
 @pytest.mark.step
 def test_safe_consumer():
-    """The consumer in docs/how-to/c.md loses and repeats nothing.
+    """The consumer in docs/c.md loses and repeats nothing.
 
     The first run cannot print, and so must leave both records of the previous example."""
-    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
+    text = (harness.SOURCE / "docs/c.md").read_text()
     compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[1], "printer")
     extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
     program, env = bus.directory / "printer", bus.environment(extra=extra)
@@ -261,8 +261,8 @@ def test_safe_consumer():
 
 
 def test_publish_subscribe():
-    """The publisher and the subscriber in docs/how-to/c.md."""
-    text = (harness.SOURCE / "docs/how-to/c.md").read_text()
+    """The publisher and the subscriber in docs/c.md."""
+    text = (harness.SOURCE / "docs/c.md").read_text()
     compile_program(re.findall(r"```c\n(.*?)```", text, re.S)[2], "news")
     extra = {"BUS_SOCKET": str(bus.socket), "LD_LIBRARY_PATH": str(harness.BUILD / ".libs")}
     done = bus.run(bus.directory / "news", env=bus.environment(extra=extra))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the programs of docs/how-to/publish-subscribe.md."""
+"""Runs the programs of docs/publish-subscribe.md."""
 
 import importlib.util
 import sys

@@ -48,7 +48,7 @@ class TestWithPython:
 
     def test_patterns(self):
         """The programs that explain the patterns."""
-        _, programs = tutorial.parse((harness.SOURCE / "docs/concepts/patterns.md").read_text())
+        _, programs = tutorial.parse((harness.SOURCE / "docs/concepts.md").read_text())
         commands = [[sys.executable, "-u", "-c", program] for program in programs]
         subscriber, publisher, *readers, server, caller, watcher = commands
 

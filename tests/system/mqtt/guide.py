@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the commands and the files of docs/how-to/mqtt.md."""
+"""Runs the commands and the files of docs/mqtt.md."""
 
 import os
 import pathlib
@@ -12,7 +12,7 @@ import harness
 import mqtt
 import pytest
 
-GUIDE = (harness.SOURCE / "docs/how-to/mqtt.md").read_text()
+GUIDE = (harness.SOURCE / "docs/mqtt.md").read_text()
 PASSWORD = "a long secret"
 READING = '{"celsius":61.5}'
 

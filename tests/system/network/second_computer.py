@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/how-to/second-computer.md, with each host in its own network namespace."""
+"""Follows docs/remote-access.md, with each host in its own network namespace."""
 
 import contextlib
 import ctypes

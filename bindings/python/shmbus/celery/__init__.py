@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A broker for Celery; see docs/how-to/celery.md.
+"""A broker for Celery; see docs/frameworks.md.
 
     app = Celery("shop", broker="shmbus.celery.broker://")
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A backend for Django's tasks; see docs/how-to/django-tasks.md.
+"""A backend for Django's tasks; see docs/frameworks.md.
 
     INSTALLED_APPS = [..., "shmbus.django"]
     TASKS = {"default": {"BACKEND": "shmbus.django.TaskBackend"}}
