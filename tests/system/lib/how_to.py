@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Extracts the commands, their output and the files from the guides in docs/how-to."""
+"""Extracts the commands, their output and the files from the pages in docs."""
 
 import re
 import textwrap
@@ -11,7 +11,7 @@ COMMAND = re.compile(rf"^    ({PROMPT}) (.+)\n((?:    (?!{PROMPT} ).*\n)*)", re.
 
 
 def read(name):
-    return (harness.SOURCE / f"docs/how-to/{name}.md").read_text()
+    return (harness.SOURCE / f"docs/{name}.md").read_text()
 
 
 def sections(text):
