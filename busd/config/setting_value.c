@@ -30,7 +30,7 @@ reject_number(const struct setting_def *def, const char *text)
         snprintf(range, sizeof range, "from %" PRId64 " to %" PRId64, def->min, def->max);
 
     return err_set(BUS_ERR_INVALID_CONFIG, "%s=%s: expected a number %s%s%s%s", def->name, text,
-        range, *def->unit ? ", in " : "", def->unit, units_hint(def->unit));
+        range, *def->unit ? ", in " : "", def->unit, units_hint(text, def->unit));
 }
 
 static int

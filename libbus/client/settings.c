@@ -87,7 +87,7 @@ reject_value(const struct setting_def *def, const char *value)
             "%s: the value is longer than %" PRId64 " characters: use a shorter one", def->name,
             def->max);
     return err_set(BUS_ERR_INVALID_CONFIG, "%s: invalid value \"%s\": expected %s%s%s%s", def->name,
-        value, def->range, *def->unit ? " " : "", def->unit, units_hint(def->unit));
+        value, def->range, *def->unit ? " " : "", def->unit, units_hint(value, def->unit));
 }
 
 static int
@@ -177,8 +177,8 @@ validate_settings(const struct settings *settings)
     if (*settings->create_topics && !is_valid_storage(settings->create_topics))
         return err_set(BUS_ERR_INVALID_CONFIG,
             "invalid storage \"%.40s\" (create.topics): expected memory, disk, or a size of memory "
-            "such as 64m, of at least %dk",
-            settings->create_topics, MEMORY_TOPIC_BYTES_MIN >> 10);
+            "such as 64m, of at least %dk, which is %d bytes",
+            settings->create_topics, MEMORY_TOPIC_BYTES_MIN >> 10, MEMORY_TOPIC_BYTES_MIN);
     return 0;
 }
 

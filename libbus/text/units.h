@@ -11,21 +11,28 @@
 #define UNITS_UNLIMITED "unlimited"
 
 /**
- * Parses a decimal integer, which may be negative, and converts it to `unit`. Suffixes may be in
- * either case, and a number without one is in `unit` already.
+ * Parses a decimal number and converts it to `unit`. Without a suffix, it is an integer in `unit`,
+ * and may be negative. With one, it may have a fraction, and blanks before the suffix. The case of
+ * a suffix does not matter, except as units_may_mean_months() says.
  *
  *   "bytes"                     B; k, m, g, t and KiB, MiB, GiB, TiB (powers of 1024); kB, MB, GB,
- *                               TB (powers of 1000)
- *   "us", "ms", "s", "minutes"  us, ms, s, m, h, d, w, also combined as in 1h30m
+ *                               TB (powers of 1000); rounded down to whole bytes
+ *   "us", "ms", "s", "minutes"  us, ms, s, m, min, h, d, w, also combined as in 1h30m
  *   any other unit              no suffix
  *
- * Returns false, and leaves *value unchanged, if the text is malformed, or if the result is not a
- * whole number of units or overflows. Thread: any.
+ * Returns false, and leaves *value unchanged, if the text is malformed, if a duration is not a
+ * whole number of units, or if the result overflows. Thread: any.
  */
 bool units_parse(const char *text, const char *unit, int64_t *value);
 
-/** Returns a remark on the suffixes of `unit`, to be appended to an error; "" if it has none. */
-const char *units_hint(const char *unit);
+/**
+ * Returns true if `text` is a duration with the suffix M. Other programs take that for months, and
+ * as minutes it would delete records that were meant to stay. So units_parse() rejects it.
+ */
+bool units_may_mean_months(const char *text, const char *unit);
+
+/** Returns a remark to append to the error for `text`; "" if `unit` has no suffixes. */
+const char *units_hint(const char *text, const char *unit);
 
 /** Returns UNITS_UNLIMITED if `value` is the text of INT64_MAX, else `value` (may be NULL). */
 const char *units_display(const char *value);

@@ -144,7 +144,8 @@ parse_arguments(int argc, char **argv, struct arguments *a)
         case 'o':
             if (!units_parse(optarg, "ms", &a->link.max_outage_ms) || a->link.max_outage_ms < 0)
                 return err_set(BUS_ERR_INVALID_ARGUMENT,
-                    "invalid --max-outage '%s': expected a duration, such as 12h", optarg);
+                    "invalid --max-outage '%s': expected a duration, such as 12h%s", optarg,
+                    units_hint(optarg, "ms"));
             break;
         case 'h':
             fputs(usage, stdout);

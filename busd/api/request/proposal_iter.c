@@ -13,6 +13,7 @@
 #include "base/err.h"
 #include "base/programs.h"
 #include "config/protection.h"
+#include "config/setting_value.h"
 #include "controller/controller.h"
 #include "metadata/group_settings.h"
 #include "metadata/offsets_topic.h"
@@ -204,6 +205,57 @@ check_settings(const struct metadata_record *record, const struct metadata_delta
     return settings_check_change(&node, &delta->named->settings);
 }
 
+/** Replaces the value of a change by its number, if it has a suffix. */
+static int
+remove_suffix(
+    struct api_request *r, const struct setting_table *table, struct setting_change *change)
+{
+    int id = settings_find(table, change->name);
+    if (id < 0 || change->op == SETTING_OP_DELETE)
+        return 0;
+
+    const struct setting_def *def = &table->defs[id];
+    if (def->type != SETTING_INT && def->type != SETTING_LONG)
+        return 0;
+
+    char buffer[SETTING_FORMAT_BYTES];
+    struct setting_value value;
+    int rc = setting_value_parse(def, change->value, &value);
+    const char *number = setting_value_format(def, &value, buffer);
+    if (rc == 0 && !setting_spelling_is_portable(def, change->value, number))
+        change->value = arena_format(&r->arena, "%s", number);
+    return change->value ? rc : err_no_memory();
+}
+
+/**
+ * Each broker parses the values of a record itself, and one of another version may know other
+ * suffixes. Their images would then differ, so a record gets plain numbers. This also rejects the
+ * forms that are applied only for the sake of old records.
+ */
+static int
+remove_suffixes(
+    struct api_request *r, struct metadata_record *record, const struct metadata_delta *delta)
+{
+    const struct setting_table *table = &setting_table_topic;
+    if (record->type == METADATA_GROUP_ALTER)
+        table = &setting_table_group;
+    else if (record->type == METADATA_BROKER_ALTER)
+        table = &setting_table_broker;
+    else if (!delta->next)
+        return 0;
+
+    struct setting_change *changes = arena_array(&r->arena, record->setting_count, sizeof *changes);
+    int rc = changes ? 0 : err_no_memory();
+    for (size_t i = 0; rc == 0 && i < record->setting_count; i++) {
+        changes[i] = record->settings[i];
+        rc = remove_suffix(r, table, &changes[i]);
+    }
+
+    if (rc == 0)
+        record->settings = changes;
+    return rc;
+}
+
 /** Validates a record, to keep it out of the metadata log if it is invalid, and proposes it. */
 static int
 submit(struct api_request *r, int32_t index, struct metadata_record *record)
@@ -226,6 +278,8 @@ submit(struct api_request *r, int32_t index, struct metadata_record *record)
     rc = check_settings(record, &delta);
     if (rc == 0)
         rc = offsets_topic_check_record(image, record);
+    if (rc == 0)
+        rc = remove_suffixes(r, record, &delta);
     if (rc == 0 && !iter->is_uncharged)
         rc = setting_limits_reserve(r, &delta, &reservation);
     if (rc == 0 && iter->validate_only)

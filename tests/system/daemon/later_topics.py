@@ -261,7 +261,7 @@ def test_produce(bus):
 
     mistakes = {
         "--delay 60": "expected 500ms",
-        "--delay 3M": "expected 500ms",
+        "--delay 3M": "minutes, not months",
         "--delay -1h": "--delay",
         "--at 0800": "decades ago",
         "--at 3600": "use --delay",

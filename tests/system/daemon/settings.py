@@ -167,6 +167,27 @@ def test_stored_forms(bus):
     assert state(bus, "min.cleanable.dirty.ratio", "-t", "t") == ("5e-324", "topic")
 
 
+def test_suffixes(bus):
+    """M is no duration anywhere, and the metadata log gets numbers that any version can read."""
+    bus.start()
+    bus.busctl("topic", "create", "t", "-c", "retention.bytes=1.5g")
+    for number, (command, name) in enumerate(
+        (
+            (("topic", "create", "u", "-c"), "retention.ms"),
+            (("topic", "alter", "t", "-c"), "retention.ms"),
+            (("config", "set"), "log.retention.ms"),
+            (("config", "set", "--broker", 1), "log.cleaner.backoff.ms"),
+            (("config", "set", "--group", "g"), "consumer.session.timeout.ms"),
+        )
+    ):
+        expect_failure(bus.busctl(*command, f"{name}=1M", check=False), 1, "minutes, not months")
+        bus.busctl(*command, f"{name}=1.{number} min")
+        assert f"{name}={60000 + 6000 * number}" in bus.json("cluster", "log")[-1]["text"]
+
+    assert "retention.bytes=1610612736" in bus.busctl("cluster", "log").stdout
+    assert state(bus, "retention.ms", "-t", "t") == ("66000", "topic")
+
+
 def edit_metadata(bus, *replacements):
     """Replaces strings in the text backup of the metadata, and starts busd from that."""
     path = bus.data / "meta/backup"

@@ -50,6 +50,7 @@ test_relative_times(void)
     CU_ASSERT_EQUAL(parsed("now"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("-1h"), NOON_MS - hour_ms);
     CU_ASSERT_EQUAL(parsed("-1h30m"), NOON_MS - hour_ms - 1800000);
+    CU_ASSERT_EQUAL(parsed("-1.5 h"), NOON_MS - hour_ms - 1800000);
     CU_ASSERT_EQUAL(parsed("-250ms"), NOON_MS - 250);
     CU_ASSERT_EQUAL(parsed("-90s"), NOON_MS - 90000);
     CU_ASSERT_EQUAL(parsed("-2d"), NOON_MS - 48 * hour_ms);
@@ -69,6 +70,18 @@ test_epochs(void)
     CU_ASSERT_EQUAL(parsed("99999999999"), INT64_C(99999999999000));
     CU_ASSERT_EQUAL(parsed("100000000000"), INT64_C(100000000000));
     CU_ASSERT_EQUAL(parsed("100000000001"), INT64_C(100000000001));
+
+    /* A number that looks like a date is rejected, also as the time of a job. */
+    static const char *const dates[] = {"20270301", "202703010800", "20270301080000"};
+    for (size_t i = 0; i < sizeof dates / sizeof dates[0]; i++) {
+        CU_ASSERT_EQUAL(parsed(dates[i]), INT64_MIN);
+        CU_ASSERT(time_parse_future(dates[i], NOON_MS, &(int64_t){0}) < 0);
+        CU_ASSERT_PTR_NOT_NULL(strstr(bus_error(), "could be a date or a Unix timestamp"));
+    }
+    CU_ASSERT_EQUAL(parsed("20270301.0"), INT64_C(20270301000));
+    CU_ASSERT_EQUAL(parsed("20271301"), INT64_C(20271301000));
+    CU_ASSERT_EQUAL(parsed("2027030108"), INT64_C(2027030108000));
+    CU_ASSERT_EQUAL(parsed("2027030108000"), INT64_C(2027030108000));
 }
 
 static void
@@ -79,6 +92,8 @@ test_dates_with_a_zone(void)
     CU_ASSERT_EQUAL(parsed("2026-08-01 12:00Z"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("2026-08-01T14:00:00.250+02:00"), NOON_MS + 250);
     CU_ASSERT_EQUAL(parsed("2026-08-01T06:30:00-0530"), NOON_MS);
+    CU_ASSERT_EQUAL(parsed("2026-08-01 13:00:00 +0100"), NOON_MS);
+    CU_ASSERT_EQUAL(parsed("2026-08-01 12:00:00 UTC"), NOON_MS);
     CU_ASSERT_EQUAL(parsed("2026-08-01Z"), NOON_MS - 12 * hour_ms);
     CU_ASSERT_EQUAL(parsed("1970-01-01T00:00:00Z"), 0);
     CU_ASSERT_EQUAL(parsed("2024-02-29T00:00:00Z"), INT64_C(1709164800000));
@@ -152,7 +167,8 @@ test_rejects(void)
         "2026-00-01", "2026-01-00", "26-01-01", "2026-08-01T", "2026-08-01T12",
         "2026-08-01T12:00:00+2", "2026-08-01T12:00:00+24:00", "2026-08-01T12:00:00Zx",
         "2026-08-01T12:00:00.", "1.5.2", "1785585600.", "1785585600000.5", "9999999999999999",
-        "12 ", " 12", "-9999999999999999s", "-999999999999999w", "-1M", "-1M2d"};
+        "12 ", " 12", "-9999999999999999s", "-999999999999999w", "-1M", "-1M2d",
+        "2026-08-01 12:00 ", "2026-08-01 12:00 CET"};
 
     for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++)
         CU_ASSERT_EQUAL(parsed(bad[i]), INT64_MIN);

@@ -50,7 +50,7 @@ normalize_integer(const struct setting *setting, const char *text, char value[VA
     bool is_number = is_unlimited || units_parse(text, setting->unit, &number);
     if (!is_number || number < min || number > max)
         return err_set(BUS_ERR_INVALID_CONFIG, "expected a number in %s%s%s%s", setting->range,
-            *setting->unit ? ", in " : "", setting->unit, units_hint(setting->unit));
+            *setting->unit ? ", in " : "", setting->unit, units_hint(text, setting->unit));
 
     snprintf(value, VALUE_BYTES, "%" PRId64, number);
     return 0;

@@ -260,17 +260,17 @@ opts_quantity(const struct opts *opts, const char *name, const char *unit, int64
         return CTL_OK;
     if (max == INT64_MAX)
         return ctl_usage(opts->ctl, "invalid %s '%s': expected a number of at least %lld %s%s",
-            name, opts->value, (long long)min, unit, units_hint(unit));
+            name, opts->value, (long long)min, unit, units_hint(opts->value, unit));
     return ctl_usage(opts->ctl, "invalid %s '%s': expected a number from %lld to %lld %s%s", name,
-        opts->value, (long long)min, (long long)max, unit, units_hint(unit));
+        opts->value, (long long)min, (long long)max, unit, units_hint(opts->value, unit));
 }
 
 int
 opts_duration(const struct opts *opts, const char *name, int64_t min, int64_t max, int64_t *ms)
 {
-    /* A bare number could be meant in any unit, and other programs take M for months. */
+    /* A bare number could be meant in any unit. */
     const char *text = opts->value;
-    bool has_unit = *text && isalpha((unsigned char)text[strlen(text) - 1]) && !strchr(text, 'M');
+    bool has_unit = *text && isalpha((unsigned char)text[strlen(text) - 1]);
     if (!has_unit && strcmp(text, "0") != 0)
         return ctl_usage(
             opts->ctl, "invalid %s '%s': expected 500ms, 90s, 1h30m or 7d", name, text);

@@ -8,8 +8,10 @@
 #include "text/units.h"
 
 #include <ctype.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 #include <time.h>
 
 /* Unix times from this value on are milliseconds; as seconds they would be in the year 5138. */
@@ -85,15 +87,17 @@ parse_date(const char **at, struct tm *tm)
     return day <= days[month - 1] + leap;
 }
 
-/** Parses "Z", "+02:00" or "-0530" as seconds east of UTC. */
+/** Parses "Z", "UTC", "+02:00" or "-0530" as seconds east of UTC. */
 static bool
 parse_zone(const char **at, int64_t *east)
 {
     *east = 0;
-    if (**at == 'Z' || **at == 'z') {
-        (*at)++;
+    if (strcasecmp(*at, "Z") == 0 || strcasecmp(*at, "UTC") == 0) {
+        *at += strlen(*at);
         return true;
     }
+    if (**at != '+' && **at != '-')
+        return false;
 
     bool west = **at == '-';
     int64_t hours, minutes;
@@ -127,7 +131,8 @@ parse_date_time(const char *at, int64_t *time_ms)
         return true;
     }
 
-    if (!strchr("Zz+-", *at) || !parse_zone(&at, &east) || *at != '\0')
+    at += *at == ' ';
+    if (!parse_zone(&at, &east) || *at != '\0')
         return false;
     *time_ms = ((int64_t)timegm(&tm) - east) * 1000 + ms;
     return true;
@@ -161,11 +166,29 @@ parse_latest_clock_time(const char *at, int64_t now_ms, int64_t *time_ms)
     return true;
 }
 
+/**
+ * Returns true for a date of this century without punctuation, as in 20270301 or 20270301080000.
+ * As a Unix time, it would silently mean the 1970s or the 27th century.
+ */
+static bool
+is_compact_date(const char *text)
+{
+    size_t length = strspn(text, "0123456789");
+    bool has_length = length == 8 || length == 12 || length == 14;
+    if (!has_length || text[length] != '\0' || strncmp(text, "20", 2) != 0)
+        return false;
+
+    char date[sizeof "2027-03-01"];
+    const char *at = date;
+    snprintf(date, sizeof date, "%.4s-%.2s-%.2s", text, text + 4, text + 6);
+    return parse_date(&at, &(struct tm){0});
+}
+
 static bool
 parse_epoch(const char *at, int64_t *time_ms)
 {
     int64_t value, ms;
-    if (!parse_digits(&at, 1, DIGITS_MAX, &value))
+    if (is_compact_date(at) || !parse_digits(&at, 1, DIGITS_MAX, &value))
         return false;
     if (value >= EPOCH_MS_MIN) {
         *time_ms = value;
@@ -186,10 +209,9 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
     }
 
     if (text[0] == '-') {
-        /* A bare number could be meant in any unit, or as a number of records. Other programs take
-         * M for months, and a deletion of records would then keep only minutes. */
-        bool good = isalpha((unsigned char)text[strlen(text) - 1]) && !strchr(text, 'M') &&
-                    units_parse(text + 1, "ms", &before);
+        /* A bare number could be meant in any unit, or as a number of records. */
+        bool good =
+            isalpha((unsigned char)text[strlen(text) - 1]) && units_parse(text + 1, "ms", &before);
         *time_ms = now_ms - before;
         return good;
     }
@@ -198,15 +220,24 @@ parse_any_form(const char *text, int64_t now_ms, int64_t *time_ms)
            parse_date_time(text, time_ms);
 }
 
+static int
+reject_time(const char *text, const char *examples)
+{
+    if (is_compact_date(text))
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "invalid time '%s', which could be a date or a Unix timestamp: write a date as "
+            "2027-03-01 or 2027-03-01T08:00:00, or a timestamp in seconds with a decimal point",
+            text);
+    return err_set(BUS_ERR_INVALID_FORMAT, "invalid time '%s': expected %s or a Unix timestamp%s",
+        text, examples, *text == '-' ? units_hint(text, "ms") : "");
+}
+
 int
 time_parse(const char *text, int64_t now_ms, int64_t *time_ms)
 {
     int64_t found = 0;
     if (!parse_any_form(text, now_ms, &found))
-        return err_set(BUS_ERR_INVALID_FORMAT,
-            "invalid time '%s': expected -1h30m, now, 14:00, 2026-08-01T14:00:00Z or a Unix "
-            "timestamp",
-            text);
+        return reject_time(text, "-1h30m, now, 14:00, 2026-08-01T14:00:00Z");
     *time_ms = found;
     return 0;
 }
@@ -235,8 +266,7 @@ time_parse_future(const char *text, int64_t now_ms, int64_t *time_ms)
 {
     if (parse_next_clock_time(text, now_ms, time_ms) || time_parse(text, now_ms, time_ms) == 0)
         return 0;
-    return err_set(BUS_ERR_INVALID_FORMAT,
-        "invalid time '%s': expected 14:00, 2027-03-01T08:00:00Z or a Unix timestamp", text);
+    return reject_time(text, "14:00, 2027-03-01T08:00:00Z");
 }
 
 int

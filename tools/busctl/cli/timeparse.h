@@ -13,9 +13,10 @@
  *   now
  *   14:00, 14:00:05   the most recent occurrence of that local time
  *   2026-08-01, 2026-08-01T14:00, 2026-08-01 14:00:05.250
- *                     local time, unless followed by Z, +02:00 or +0200
+ *                     local time, unless followed by Z, UTC, +02:00 or +0200
  *   1754049600, 1754049600.5, 1754049600000
- *                     Unix time: seconds below 100000000000, otherwise milliseconds
+ *                     Unix time: seconds below 100000000000, otherwise milliseconds; but not
+ *                     a number that looks like a date, such as 20260801
  * Returns 0, or -BUS_ERR_INVALID_FORMAT with a message that lists the forms.
  */
 int time_parse(const char *text, int64_t now_ms, int64_t *time_ms);
