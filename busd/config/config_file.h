@@ -58,8 +58,8 @@ int config_load(const struct config_flags *flags, struct config *config);
 void config_fini(struct config *config);
 
 /**
- * Reads "name = value" lines from `stream` into a layer of broker settings. `path` is used only in
- * error messages. Returns 0 or a negative error. Borrows all arguments.
+ * Reads "name = value" lines from `stream` into an empty layer of broker settings. `path` is used
+ * only in error messages. Returns 0 or a negative error. Borrows all arguments.
  */
 int config_read(FILE *stream, const char *path, struct settings *settings);
 

@@ -153,6 +153,18 @@ check_data_limit(int64_t bytes)
         bytes, DATA_LIMIT_MIB_MIN);
 }
 
+/** busd would create a directory of that very name, and start an empty bus in it. */
+static int
+check_path(const char *setting, const char *path)
+{
+    if (*path == '\0' || !strchr("~$\"'", *path))
+        return 0;
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "%s=%s: busd expands neither ~ nor variables, and removes no quotes: write the full path, "
+        "or put ./ before a name that begins with %c",
+        setting, path, *path);
+}
+
 int
 settings_check_value(const struct settings *settings, unsigned id)
 {
@@ -165,10 +177,13 @@ settings_check_value(const struct settings *settings, unsigned id)
             "%s: \"%.60s\" cannot be read back as it is stored: use another value", def->name,
             settings->values[id].unusable);
 
-    if (settings->table->parent_first + id == BROKER_SUPER_USERS)
+    unsigned broker_id = settings->table->parent_first + id;
+    if (broker_id == BROKER_SUPER_USERS)
         return check_super_users(settings_text(settings, id));
-    if (settings->table->parent_first + id == BROKER_DATA_MAX_BYTES)
+    if (broker_id == BROKER_DATA_MAX_BYTES)
         return check_data_limit(settings_int(settings, id));
+    if (broker_id == BROKER_DATA_DIR || broker_id == BROKER_SOCKET_PATH)
+        return check_path(def->name, settings_text(settings, id));
     if (strcmp(def->unit, "access") == 0)
         return check_access_list(def->name, settings_text(settings, id));
     return 0;

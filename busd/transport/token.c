@@ -11,6 +11,7 @@
 #include "base/programs.h"
 #include "base/trusted_path.h"
 #include "record/crc32c.h"
+#include "text/encoding.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -82,6 +83,16 @@ token_parse(const char *text, struct join_token *token)
         text[strspn(text, " \t\r\n")] == '\0' ? "empty" : "garbled");
 }
 
+/** Parses the `size` bytes of a file, which are followed by a NUL. */
+static int
+parse_file(const char *text, size_t size, struct join_token *token)
+{
+    int mark = encoding_skip_mark(text, size);
+    if (mark < 0 || encoding_check(text, size) < 0)
+        return -BUS_ERR_INVALID_CONFIG;
+    return token_parse(text + mark, token);
+}
+
 int
 token_read(const char *path, struct join_token *token)
 {
@@ -103,8 +114,9 @@ token_read(const char *path, struct join_token *token)
         return err_hint(err_sys(errno, "open the token file %s", path),
             "write the output of `" BUSCTL " cluster invite` to it");
 
-    text[fread(text, 1, sizeof text - 1, file)] = '\0';
-    int rc = ferror(file) ? err_sys(errno, "read") : token_parse(text, token);
+    size_t size = fread(text, 1, sizeof text - 1, file);
+    text[size] = '\0';
+    int rc = ferror(file) ? err_sys(errno, "read") : parse_file(text, size, token);
     if (!is_stdin)
         fclose(file);
     return err_prefix(rc, "%s", is_stdin ? "standard input" : path);

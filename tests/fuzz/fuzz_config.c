@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Fuzz target for busd's configuration file.
+ * Fuzz target for busd's configuration file, and for the reader that it shares with other files.
  */
 #include "base/check.h"
 #include "base/err.h"
 #include "config/config_file.h"
 #include "fuzz/target.h"
+#include "text/encoding.h"
+#include "text/setting_file.h"
 
 #include <string.h>
 
@@ -27,6 +29,25 @@ check_canonical(const struct settings *settings)
     settings_fini(&again);
 }
 
+/** Reads the lines as the forwarder does. Each must be UTF-8, and have no blanks at its ends. */
+static void
+check_lines(FILE *stream)
+{
+    struct setting_file file;
+    struct setting_line line;
+    int rc = setting_file_read(&file, stream);
+    while (rc >= 0 && (rc = setting_file_next(&file, NULL, &line)) > 0) {
+        size_t length = strlen(line.text);
+        MUST(length > 0 && encoding_check(line.text, length) == 0 && !strpbrk(line.text, "\r\n"));
+        MUST(!strchr(" \t#;", line.text[0]) && !strchr(" \t", line.text[length - 1]));
+
+        char *value;
+        const char *name = setting_file_split(line.text, "=", &value);
+        MUST(!strchr(name, '=') && (value || strlen(name) == length));
+    }
+    setting_file_fini(&file);
+}
+
 int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
@@ -41,6 +62,9 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     int rc = config_read(stream, "input", &settings);
     MUST(rc == 0 || err_text()[0] != '\0');
     check_canonical(&settings);
+
+    rewind(stream);
+    check_lines(stream);
 
     settings_fini(&settings);
     fclose(stream);

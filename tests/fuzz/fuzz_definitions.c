@@ -48,10 +48,17 @@ check_section(const struct section *section)
 int
 LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
 {
+    if (size == 0)
+        return 0;
+
+    FILE *stream = fmemopen((void *)(uintptr_t)data, size, "r");
+    MUST(stream);
     struct section_list sections;
     unsigned line;
-    int rc = section_list_parse(&sections, data, size, &line);
-    MUST(rc == 0 || (sections.count == 0 && line >= 1 && line <= size));
+    int rc = section_list_parse(&sections, stream, &line);
+    fclose(stream);
+    bool is_too_large = size > SETTING_FILE_MIB_MAX << 20;
+    MUST(rc == 0 || (sections.count == 0 && (line >= 1 || is_too_large) && line <= size));
 
     for (size_t i = 0; i < sections.count; i++)
         check_section(&sections.items[i]);

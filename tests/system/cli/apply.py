@@ -511,6 +511,7 @@ BAD_SECTIONS = (
     ("[topic bad]\nretention.ms = soon", "expected a number"),
     ("[topic bad]\nretention.ms = 1M", "minutes, not months"),
     ("[table bad]\nttl = 12M1d", "minutes, not months"),
+    ("[topic bad]\nreaders = user:1; user:2", "could be a comment or a part of the list"),
     ("[topic bad]\nsegment.bytes = 1", "expected a number in 65536.."),
     ("[topic bad]\nmemory.bytes = 255k", "expected a number in 262144.."),
     ("[topic bad]\nflush.on.ack = maybe", "true|false"),

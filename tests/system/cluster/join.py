@@ -86,6 +86,8 @@ def test_bad_tokens():
             (token[:-10], "the token is garbled"),
             (flipped, "the token is garbled"),
             (token.replace(f":{cluster.PORT}/", ":1/"), "nothing listens there"),
+            ("\0".join(token), "save the file as UTF-8"),
+            ("\ufeff" + token.replace(f":{cluster.PORT}/", ":1/") + "\r\n", "nothing listens"),
             (token.replace(a.address, other.address), "has another key"),
         ):
             expect_failure(broker, text, arguments=("--join", "-"), stdin=bad)

@@ -505,6 +505,27 @@ def test_scram_accepts():
             assert client.closed()
 
 
+def test_password_files():
+    """A password file in UTF-8 gives its password, and one in another encoding is rejected."""
+    password = 'Zoë #1; "x"'
+    with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:
+        path = bus.directory / "password"
+        path.touch(0o600)
+        for encoding in ("utf-16", "utf-16-le", "utf-16-be", "utf-32", "latin-1"):
+            path.write_bytes(f"{password}\r\n".encode(encoding))
+            done = bus.busctl("user", "add", "anna", "-f", path, check=False)
+            expect_denied(done, "save the file as UTF-8")
+
+        for user, text in (("anna", password), ("bert", "ë" * 512)):
+            path.write_bytes(f"{text}\r\n".encode("utf-8-sig"))
+            bus.busctl("user", "add", user, "-f", path)
+            with wire.Client(bus.kafka()[0]) as client:
+                assert log_in(client, user, text) == (0, "")
+
+        path.write_bytes("ë".encode() * 1000)
+        expect_denied(bus.busctl("user", "add", "carl", "-f", path, check=False), "too long")
+
+
 def test_sasl_root_is_no_administrator():
     """A SASL user named root is not an administrator."""
     with running_bus(listeners="SASL_PLAINTEXT://127.0.0.1:0") as bus:

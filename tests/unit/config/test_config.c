@@ -61,7 +61,17 @@ test_bad_files(void)
         {"num.partitions = 0\n",
             "busd.conf:1: num.partitions=0: expected a number from 1 to 10000"},
         {"num.partitions = 1\nnum.partitions = 2\n", "busd.conf:2: num.partitions is set twice"},
-        {"num.partitions = 1\n  2\n", "busd.conf:2: num.partitions is set twice"},
+        {"num.partitions = 1\n  2\n", "busd.conf:2: expected NAME = VALUE"},
+        {"listeners =\n  log.levl = info\n", "busd.conf:2: busd has no setting \"log.levl\""},
+        {"listeners =\n[busd]\n  [::1]:1\n", "busd.conf:3:"},
+        {"data.dir = /ssd  # fast\n", "busd.conf:1: '#' could begin a comment"},
+        {"super.users = User:a\n  User:b\t# b\n", "busd.conf:2: '#' could begin a comment"},
+        {"super.users = User:a ; User:b\n", "write User:a;User:b for a list"},
+        {"topic.access.read = user:a ;group:b\n", "write user:a,user:b for a list"},
+        {"log.retention.ms = 6M\n", "minutes, not months"},
+        {"# old Mac\rnum.partitions = 2\r", "busd.conf:1: unexpected control character 0x0d"},
+        {"\ndata.dir = /caf\xe9\n", "busd.conf:2: the text is not valid UTF-8: save the file as"},
+        {"\xff\xfe#", "busd.conf:1: the text is in UTF-16: save the file as UTF-8"},
         {"[server]\nnum.partitions = 1\n", "busd.conf:2: unknown section [server]"},
         {"num.partitions\n", "busd.conf:1:"},
         {"[busd\n", "busd.conf:1:"},
@@ -77,17 +87,82 @@ test_bad_files(void)
 }
 
 static void
-test_long_line(void)
+test_written_forms(void)
 {
-    struct settings settings;
-    char text[4000];
-    memset(text, 'x', sizeof text);
-    memcpy(text, "data.dir = ", 11);
-    text[sizeof text - 1] = '\0';
+    static const struct {
+        const char *text;
+        unsigned id;
+        const char *value;
+    } good[] = {
+        {"\xef\xbb\xbf"
+         "data.dir = /a\r\n",
+            BROKER_DATA_DIR, "/a"},
+        {"# one\n\xef\xbb\xbf"
+         "data.dir = /a",
+            BROKER_DATA_DIR, "/a"},
+        {"# caf\xe9\ndata.dir = /caf\xc3\xa9 ; caf\xe9\n", BROKER_DATA_DIR, "/caf\xc3\xa9"},
+        {"[other]\n[busd] # ours\n  log.level = info\n\tdata.dir\t=\t/a \n", BROKER_DATA_DIR, "/a"},
+        {"data.dir = /a#1;2=3 b ; see #4", BROKER_DATA_DIR, "/a#1;2=3 b"},
+        {"data.dir = /a \\#1\\#", BROKER_DATA_DIR, "/a #1\\#"},
+        {"data.dir = /a ;User:anna made it", BROKER_DATA_DIR, "/a"},
+        {"data.dir = ; the default", BROKER_DATA_DIR, ""},
+        {"listeners = a:1\n data.dir = /a\n", BROKER_DATA_DIR, "/a"},
+        {"listeners = a:1\n data.dir: /a\n", BROKER_DATA_DIR, "/a"},
+        {"listeners =\n a:1, ; b:2\n\n # c:3\n [::1]:4\n", BROKER_LISTENERS, "a:1,[::1]:4"},
+        {"super.users = User:a ;User:b ; both", BROKER_SUPER_USERS, "User:a ;User:b"},
+        {"super.users = User:a ; user: the operator", BROKER_SUPER_USERS, "User:a"},
+        {"super.users =\n User:CN=a,O=x\n User:b;\n ;User:c\n User:d", BROKER_SUPER_USERS,
+            "User:CN=a,O=x;User:b;User:d"},
+    };
 
-    CU_ASSERT_EQUAL(read_text(text, &settings), -BUS_ERR_INVALID_CONFIG);
-    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "busd.conf:1: line is longer than"));
+    for (size_t i = 0; i < sizeof good / sizeof good[0]; i++) {
+        struct settings settings;
+        CU_ASSERT_EQUAL(read_text(good[i].text, &settings), 0);
+        CU_ASSERT_STRING_EQUAL(settings_text(&settings, good[i].id), good[i].value);
+        settings_fini(&settings);
+    }
+}
+
+static void
+test_size_limit(void)
+{
+    enum { LIMIT = 1 << 20 };
+    static char text[LIMIT + 2];
+    struct settings settings;
+    int used = snprintf(text, sizeof text, "super.users = User:%03000d\n#", 0);
+    memset(text + used, 'x', (size_t)(LIMIT - used));
+
+    CU_ASSERT_EQUAL(read_text(text, &settings), 0);
+    CU_ASSERT_EQUAL(strlen(settings_text(&settings, BROKER_SUPER_USERS)), 3005);
     settings_fini(&settings);
+
+    text[LIMIT] = 'x';
+    CU_ASSERT_EQUAL(read_text(text, &settings), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_STRING_EQUAL(err_text(), "busd.conf: the file is larger than the limit of 1 MiB");
+    settings_fini(&settings);
+}
+
+static void
+test_unexpanded_paths(void)
+{
+    static const char *const bad[] = {"data.dir=~/bus", "data.dir=$HOME/bus", "data.dir=\"/bus\"",
+        "data.dir='/bus'", "socket.path=~/bus.sock"};
+    struct config_flags flags = {.file = "/dev/null", .set_count = 1};
+    struct config config;
+    for (size_t i = 0; i < sizeof bad / sizeof bad[0]; i++) {
+        flags.sets[0] = bad[i];
+        CU_ASSERT_EQUAL(config_load(&flags, &config), -BUS_ERR_INVALID_CONFIG);
+        CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "write the full path, or put ./ before"));
+    }
+
+    flags.sets[0] = "data.dir=./~/bus";
+    CU_ASSERT_EQUAL_FATAL(config_load(&flags, &config), 0);
+    config_fini(&config);
+
+    setenv("BUSD_SOCKET_PATH", "/bus.sock\r", 1);
+    CU_ASSERT_EQUAL(config_load(&flags, &config), -BUS_ERR_INVALID_CONFIG);
+    CU_ASSERT_PTR_NOT_NULL(strstr(err_text(), "BUSD_SOCKET_PATH: the value has a carriage return"));
+    unsetenv("BUSD_SOCKET_PATH");
 }
 
 static enum config_command
@@ -266,7 +341,9 @@ test_maintenance_settings(void)
 static const struct unit_case cases[] = {
     {"a valid file is parsed", test_good_file},
     {"an invalid file is rejected with its line number", test_bad_files},
-    {"an overlong line is rejected", test_long_line},
+    {"a file is read as people and editors write it", test_written_forms},
+    {"a line may be long, and the file may have 1 MiB", test_size_limit},
+    {"a path that only a shell would understand is rejected", test_unexpanded_paths},
     {"flags override the file", test_flags},
     {"reloading applies only dynamic settings", test_reload},
     {"an overlong path is rejected", test_long_paths},

@@ -17,8 +17,6 @@
 #define LOCAL_DIR "/etc/shmbus/definitions.d"
 #define VENDOR_DIR "/usr/lib/shmbus/definitions.d"
 
-enum { FILE_BYTES_MAX = 1 << 20 };
-
 /** Appends the file `name` of `dir`, or the path `name` if `dir` is empty. */
 static int
 append_file(struct definition_files *files, const char *dir, const char *name)
@@ -93,23 +91,6 @@ definition_files_add(struct definition_files *files, const char *path)
     return append_file(files, "", path);
 }
 
-/** Reads a whole file, which may be a pipe, into a buffer of FILE_BYTES_MAX + 1 bytes. */
-static int
-read_file(const char *path, char *buffer, size_t *size)
-{
-    FILE *stream = fopen(path, "re");
-    if (!stream)
-        return err_sys(errno, "cannot open the file");
-
-    *size = fread(buffer, 1, FILE_BYTES_MAX + 1, stream);
-    int rc = ferror(stream) ? err_sys(errno, "cannot read the file") : 0;
-    fclose(stream);
-
-    if (rc == 0 && *size > FILE_BYTES_MAX)
-        return err_set(BUS_ERR_INVALID_CONFIG, "the file is larger than 1 MiB: split it");
-    return rc;
-}
-
 int
 definition_file_load(struct definition_file *file, unsigned *line)
 {
@@ -120,15 +101,12 @@ definition_file_load(struct definition_file *file, unsigned *line)
     if (file->is_from_dir && stat(file->path, &status) == 0 && S_ISFIFO(status.st_mode))
         return err_set(BUS_ERR_INVALID_CONFIG, "not a regular file, but a pipe: remove it");
 
-    char *buffer = malloc(FILE_BYTES_MAX + 1);
-    if (!buffer)
-        return err_no_memory();
+    FILE *stream = fopen(file->path, "re");
+    if (!stream)
+        return err_sys(errno, "cannot open the file");
 
-    size_t size = 0;
-    int rc = read_file(file->path, buffer, &size);
-    if (rc == 0)
-        rc = section_list_parse(&file->sections, buffer, size, line);
-    free(buffer);
+    int rc = section_list_parse(&file->sections, stream, line);
+    fclose(stream);
     return rc;
 }
 

@@ -1,12 +1,11 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The syntax of a file of definitions; see shmbus-definitions(5). The parser splits the text into
  * sections and entries, and leaves their meaning to definition.h.
- *
- * busd.conf is read with inih, which does not fit here: it drops a section without entries, and
- * truncates a header at 49 bytes.
  */
 #ifndef BUSCTL_APPLY_PARSER_H
 #define BUSCTL_APPLY_PARSER_H
+
+#include "text/setting_file.h"
 
 #include <stdbool.h>
 #include <stddef.h>
@@ -15,7 +14,8 @@
 struct section_entry {
     const char *key, *value;
     unsigned line;
-    bool is_malformed; /* the line has another form, and `key` has its text up to any '=' */
+    bool is_malformed;  /* the line has another form, and `key` has its text up to any '=' */
+    bool may_hide_user; /* see struct setting_line */
 };
 
 /** A line "[KIND NAME]", and the entries after it. */
@@ -28,16 +28,16 @@ struct section {
 
 /** The sections of one file. */
 struct section_list {
-    char *text;            /* owned; all strings of the sections point into it */
-    struct section *items; /* owned */
+    struct setting_file file; /* all strings of the sections point into its text */
+    struct section *items;    /* owned */
     size_t count, capacity;
 };
 
 /**
- * Parses `size` untrusted bytes. Returns 0, after which the caller calls section_list_fini().
- * Otherwise returns INVALID_CONFIG or NO_MEMORY, sets *line, and leaves the list empty.
+ * Parses an untrusted stream. Returns 0, after which the caller calls section_list_fini().
+ * Otherwise returns an error, sets *line (to 0 if no line is at fault), and leaves the list empty.
  */
-int section_list_parse(struct section_list *list, const void *bytes, size_t size, unsigned *line);
+int section_list_parse(struct section_list *list, FILE *stream, unsigned *line);
 
 /** Frees the list, and leaves it empty. */
 void section_list_fini(struct section_list *list);

@@ -4,6 +4,7 @@
 #include "busctl/security/password.h"
 #include "base/err.h"
 #include "base/trusted_path.h"
+#include "text/encoding.h"
 
 #include <errno.h>
 #include <openssl/crypto.h>
@@ -38,8 +39,20 @@ check_password(const struct ctl *ctl, struct password *password)
 static int
 read_line(const struct ctl *ctl, FILE *from, struct password *password)
 {
-    if (!fgets(password->text, sizeof password->text, from))
-        password->text[0] = '\0';
+    /* fgets() would hide the NUL bytes of UTF-16, and the password would end at the first. */
+    char *text = password->text;
+    size_t size = 0;
+    for (int c; size < sizeof password->text - 1 && (c = getc(from)) != EOF && c != '\n';)
+        text[size++] = (char)c;
+    text[size] = '\0';
+
+    /* A full buffer may end within a character, and the error should name the length. */
+    bool is_overlong = size == sizeof password->text - 1 && strlen(text) == size;
+    int mark = encoding_skip_mark(text, size);
+    if (mark < 0 || (!is_overlong && encoding_check(text, size) < 0))
+        return ctl_fail(ctl, "cannot read the password: %s; nothing was changed", err_text());
+
+    memmove(text, text + mark, size - (size_t)mark + 1);
     return check_password(ctl, password);
 }
 

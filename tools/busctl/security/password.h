@@ -10,7 +10,7 @@
 enum { PASSWORD_BYTES_MAX = 1024, PASSWORD_SALT_BYTES = 32, PASSWORD_HASH_BYTES_MAX = 64 };
 
 struct password {
-    char text[PASSWORD_BYTES_MAX + 2];
+    char text[PASSWORD_BYTES_MAX + 8]; /* with room for a byte-order mark and the line ending */
     size_t bytes;
 };
 

@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Splits a file of settings into lines; see setting_file.h.
+ */
+#include "text/setting_file.h"
+
+#include "base/err.h"
+#include "text/encoding.h"
+
+#include <ctype.h>
+#include <errno.h>
+#include <string.h>
+#include <strings.h>
+
+int
+setting_file_read(struct setting_file *file, FILE *stream)
+{
+    *file = (struct setting_file){0};
+    char block[4096];
+    for (size_t size; (size = fread(block, 1, sizeof block, stream)) > 0;) {
+        if (file->text.length + size > SETTING_FILE_MIB_MAX << 20)
+            return err_set(BUS_ERR_INVALID_CONFIG, "the file is larger than the limit of %d MiB",
+                SETTING_FILE_MIB_MAX);
+        buf_put(&file->text, block, size);
+        if (buf_failed(&file->text))
+            return err_no_memory();
+    }
+    if (ferror(stream))
+        return err_sys(errno, "cannot read the file");
+
+    /* The last line may lack its line feed. */
+    buf_put(&file->text, "\n", 1);
+    return buf_failed(&file->text) ? err_no_memory() : 0;
+}
+
+void
+setting_file_fini(struct setting_file *file)
+{
+    buf_fini(&file->text);
+}
+
+/** Removes the blanks around `text` in place, and returns its new start. */
+static char *
+trim(char *text)
+{
+    for (size_t n = strlen(text); n > 0 && isblank((unsigned char)text[n - 1]); n--)
+        text[n - 1] = '\0';
+    return text + strspn(text, SETTING_FILE_BLANKS);
+}
+
+char *
+setting_file_split(char *text, const char *separators, char **value)
+{
+    char *name = strsep(&text, separators);
+    *value = text ? trim(text) : NULL;
+    return trim(name);
+}
+
+/**
+ * A NUL would hide the remainder of a value, and an escape would reach the terminal in an error
+ * message. In a file whose lines end with CR alone, the first comment would hide all settings.
+ */
+static int
+check_controls(const char *text, const char *end)
+{
+    for (const char *at = text; at < end; at++) {
+        if (*at == '\0')
+            return encoding_check(at, 1);
+        if ((unsigned char)*at < ' ' && *at != '\t')
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "unexpected control character 0x%02x: save the file as UTF-8, with LF or CRLF at "
+                "the end of each line",
+                *at);
+    }
+    return 0;
+}
+
+static bool
+may_hide_user(const char *comment)
+{
+    const char *entry = comment + strspn(comment, ";," SETTING_FILE_BLANKS);
+    const char *colon = strchr(entry, ':');
+    bool has_kind = strncasecmp(entry, "user:", strlen("user:")) == 0 ||
+                    strncasecmp(entry, "group:", strlen("group:")) == 0;
+    return *comment == ';' && has_kind && (unsigned char)colon[1] > ' ';
+}
+
+/** Parses the line that ends at `end`, which is overwritten. Returns 1, 0 to skip it, or < 0. */
+static int
+parse_line(char *text, char *end, setting_file_span *span, struct setting_line *line)
+{
+    /* A file that was joined from several can have a mark on any line. */
+    int mark = encoding_skip_mark(text, (size_t)(end - text));
+    if (mark < 0)
+        return mark;
+    text += mark;
+
+    while (end > text && isspace((unsigned char)end[-1]))
+        end--;
+    int rc = check_controls(text, end);
+    *end = '\0';
+
+    const char *start = text + strspn(text, SETTING_FILE_BLANKS);
+    if (rc < 0 || *start == '\0' || strchr("#;", *start))
+        return rc;
+
+    /* A comment in an older encoding does no harm, so it need not stop a program. */
+    size_t length = span ? span(text) : strlen(text);
+    rc = encoding_check(text, length);
+
+    *line = (struct setting_line){
+        .is_indented = start > text, .may_hide_user = may_hide_user(text + length)};
+    text[length] = '\0';
+    line->text = trim(text);
+    return rc < 0 ? rc : 1;
+}
+
+int
+setting_file_next(struct setting_file *file, setting_file_span *span, struct setting_line *line)
+{
+    int rc = 0;
+    while (rc == 0 && file->position < file->text.length) {
+        char *text = (char *)file->text.data + file->position;
+        char *end = memchr(text, '\n', file->text.length - file->position);
+        file->position += (size_t)(end - text) + 1;
+        file->line++;
+        rc = parse_line(text, end, span, line);
+    }
+    return rc < 0 ? -BUS_ERR_INVALID_CONFIG : rc;
+}
