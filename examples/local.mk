@@ -10,6 +10,7 @@ EXTRA_DIST += \
 	examples/any_language/server.sh \
 	examples/any_language/worker.js \
 	examples/any_language/worker.sh \
+	examples/camera/README.md \
 	examples/camera/camera.py \
 	examples/camera/display.py \
 	examples/camera/tracker.py \

@@ -78,13 +78,14 @@ class PackageTest(BusTest):
             with self.assertRaisesRegex(ImportError, f"does not work with libbus {library}"):
                 check("1.2.3", library)
 
-    def programs(self, path):
-        """Returns a command for each Python program of a document."""
-        blocks = re.findall(r"```python\n(.*?)```", (SOURCE / path).read_text(), re.S)
+    def programs(self, text):
+        """Returns a command for each Python program in a text."""
+        blocks = re.findall(r"```python\n(.*?)```", text, re.S)
         return [[sys.executable, "-u", "-c", block] for block in blocks]
 
     def test_the_guide_to_scheduled_jobs(self):
-        cancelling, unique, recurring = self.programs("docs/queues.md")
+        section = how_to.sections(how_to.read("queues"))["Jobs for later"]
+        cancelling, unique, recurring = self.programs(section)
         self.assertEqual(self.run_program(*cancelling).stdout, "4102444800000/greeting\n")
         self.run_program(*unique)
 
@@ -101,7 +102,9 @@ class PackageTest(BusTest):
             process.signal(signal.SIGTERM)
             self.assertEqual(process.wait(), 0, process.tail())
 
-        sender, *workers, canceller = self.programs("docs/queues.md")
+        sections = how_to.sections(how_to.read("queues"))
+        del sections["Jobs for later"]
+        sender, *workers, canceller = self.programs("".join(sections.values()))
         for command in workers:
             self.run_program(*sender)
             worker = self.bus.spawn(command, "worker", env=self.environment())
@@ -109,7 +112,7 @@ class PackageTest(BusTest):
             terminate(worker)
         self.run_program(*canceller)
 
-        server, client, handler = self.programs("docs/services.md")
+        server, client, handler = self.programs(how_to.read("services"))
         process = self.bus.spawn(server, "server", env=self.environment())
 
         def call(_):
@@ -140,6 +143,4 @@ class PackageTest(BusTest):
         need("numpy")
         blocks = re.findall(r"```python\n(.*?)```", (PROJECT / "README.md").read_text(), re.S)
         output = self.run_program(sys.executable, "-c", "\n".join(blocks)).stdout
-        expected = "b'hello'\n0 b'python' b'hello'\n7.0\nb'hello' 1\narm b'idle'\n"
-        expected += "planning with token 0\ngreetings\nb'hello'\n"
-        self.assertEqual(output, expected)
+        self.assertEqual(output, "b'hello'\n0 b'python' b'hello'\n7.0\nb'hello'\n")

@@ -22,17 +22,13 @@ def test_kafka_clients():
 
 
 def test_queues():
-    """A queue in the shell."""
+    """A queue and a job for later in the shell."""
+    sections = how_to.sections(how_to.read("queues"))
+    del sections["Workers in any language"]  # followed by tests/system/group/line_workers.py
+
     with harness.Bus() as bus:
         bus.start()
-        how_to.follow(bus, how_to.read("queues"), bus.environment())
-
-
-def test_scheduled_jobs():
-    """A job for later in the shell."""
-    with harness.Bus() as bus:
-        bus.start()
-        how_to.follow(bus, how_to.read("scheduled-jobs"), bus.environment())
+        how_to.follow(bus, "".join(sections.values()), bus.environment())
 
 
 @pytest.mark.needs("jq")

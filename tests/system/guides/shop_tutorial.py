@@ -18,4 +18,4 @@ pytestmark = tutorial.NEEDS
 @pytest.mark.needs("python3-fastapi or python3-uvicorn", found=has_web_framework())
 def test_shop():
     """The shop."""
-    tutorial.follow("shop")
+    tutorial.follow("examples/shop/README.md")

@@ -18,9 +18,9 @@ def test_comparison():
 
 
 def test_all_are_covered():
-    """Every tutorial has a test."""
-    names = {path.stem for path in (harness.SOURCE / "docs/tutorials").glob("*.md")}
-    assert names == {"first-steps", "camera", "shop"}, names  # the last by shop_tutorial.py
+    """The tutorial of every example has a test."""
+    names = {path.parent.name for path in harness.SOURCE.glob("examples/*/README.md")}
+    assert names == {"camera", "shop"}, names  # the last by shop_tutorial.py
 
 
 class TestWithPython:
@@ -40,32 +40,22 @@ class TestWithPython:
     @pytest.mark.needs("kcat")
     def test_first_steps(self):
         """First steps."""
-        tutorial.follow("first-steps")
+        tutorial.follow("docs/first-steps.md")
 
     def test_camera(self):
         """The camera."""
-        tutorial.follow("camera")
+        tutorial.follow("examples/camera/README.md")
 
-    def test_patterns(self):
-        """The programs that explain the patterns."""
-        _, programs = tutorial.parse((harness.SOURCE / "docs/concepts.md").read_text())
-        commands = [[sys.executable, "-u", "-c", program] for program in programs]
-        subscriber, publisher, *readers, server, caller, watcher = commands
+    def test_concepts(self):
+        """The program that explains a consumer group."""
+        _, [program] = tutorial.parse((harness.SOURCE / "docs/concepts.md").read_text())
 
         with harness.Bus() as bus:
             bus.start()
+            bus.busctl("topic", "create", "orders")
+            bus.busctl("produce", "orders", stdin="tea\n")
+
             package = harness.BUILD / "uninstalled/python"
             env = bus.environment(extra={"BUS_SOCKET": bus.socket, "PYTHONPATH": package})
-
-            process = bus.spawn(subscriber, "subscriber", env=env)
-            process.wait_for_line("waits for a topic")
-            assert bus.run(*publisher, env=env).returncode == 0
-            process.wait_for_line("^b'tea'$")
-
-            for command in readers:
-                bus.spawn(command, "reader", env=env).wait_for_line("^b'tea'$")
-
-            process = bus.spawn(server, "server", env=env)
-            process.until(lambda _: bus.run(*caller, env=env).stdout == "b'TEA'\n", "a reply")
-
-            bus.spawn(watcher, "watcher", env=env).wait_for_line("^arm b'idle'$")
+            member = bus.spawn([sys.executable, "-u", "-c", program], "member", env=env)
+            member.wait_for_line("^b'tea'$")

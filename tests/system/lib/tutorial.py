@@ -332,10 +332,10 @@ def expect_excerpt(document, excerpt):
     assert " ".join(excerpt.split()) in " ".join(sources.split()), f"not in the example:\n{excerpt}"
 
 
-def follow(name):
+def follow(document):
     """Follows a tutorial, including its clean-up."""
     with Reader() as reader:
-        reader.follow(f"docs/tutorials/{name}.md")
+        reader.follow(document)
         reader.expect_clean()
 
 

@@ -36,7 +36,7 @@ enum { WAIT_MS = 120000, IN_FLIGHT = 4, BATCH = 100, CALLS_PER_LINE = 100, CALLS
 enum { SEND_MS = 200 }; /* for a commit that only has to send its request */
 
 /* Later requests may overwrite a running one, which then cannot go to another server
- * (docs/delivery.md). So a caller that expects each reply stays this close to its oldest
+ * (docs/services.md). So a caller that expects each reply stays this close to its oldest
  * unanswered request. A topic of 4 MiB keeps more than twice as many. */
 enum { LEAD_MAX = 4000 };
 

@@ -67,16 +67,19 @@ def expect_succession(holder, waiter):
     assert waiter.stop() == 7
 
 
+def guide_section(title):
+    return how_to.read("tables").split(f"\n### {title}\n")[1].split("\n##")[0]
+
+
 def test_guide(bus):
     """The commands of the guide work, and its resource rejects an old token."""
-    sections = how_to.sections(how_to.read("locks"))
     for title in "Running a command", "Checking the token":
-        how_to.follow(bus, sections[title], bus.environment())
+        how_to.follow(bus, guide_section(title), bus.environment())
 
 
 def test_cron_guide(bus):
     """The guide's script for cron runs its job once, although the runs do not overlap."""
-    how_to.follow(bus, how_to.sections(how_to.read("locks"))["Jobs of cron"], bus.environment())
+    how_to.follow(bus, guide_section("Jobs of cron"), bus.environment())
 
 
 def test_statuses(bus):
