@@ -42,17 +42,17 @@ toc_object_entries_show_parents = "hide"
 
 # A search for one of these terms lists its guide first. Other terms are ranked by scorer.js.
 KEYWORDS = {
-    "docs/how-to/queues": "queues, jobs, workers, retry, retries, dead letters",
-    "docs/how-to/scheduled-jobs": "delay, later, schedule, cron, recurring",
-    "docs/how-to/transactions": "transactions, exactly once",
-    "docs/how-to/tables": "tables, key-value store, kv, presence, ttl",
-    "docs/how-to/locks": "locks, leader election, mutex, lease, fencing token, standby",
-    "docs/how-to/services": "services, rpc, request/reply",
-    "docs/how-to/kafka-clients": "kafka, node.js, nodejs, javascript, typescript, go, golang, java",
-    "docs/how-to/one-broker": "console, web interface, dashboard, prometheus, backup, restore",
-    "docs/how-to/containers": "containers, docker, podman, compose",
-    "docs/how-to/production": "production, deploy, definitions, permissions, systemd",
-    "docs/concepts/patterns": "pubsub, pub/sub, publish/subscribe",
+    "docs/publish-subscribe": "pubsub, pub/sub, publish/subscribe",
+    "docs/queues": "queues, jobs, workers, retry, retries, dead letters, "
+    "delay, later, schedule, cron, recurring",
+    "docs/transactions": "transactions, exactly once",
+    "docs/tables": "tables, key-value store, kv, presence, ttl, "
+    "locks, leader election, mutex, lease, fencing token, standby",
+    "docs/services": "services, rpc, request/reply",
+    "docs/kafka-clients": "kafka, node.js, nodejs, javascript, typescript, go, golang, java",
+    "docs/one-host": "production, deploy, definitions, permissions, systemd, "
+    "console, web interface, dashboard, prometheus, backup, restore",
+    "docs/containers": "containers, docker, podman, compose",
 }
 
 # Debian's web servers map /javascript to this directory.

@@ -14,8 +14,8 @@ var Scorer = {
   partialTerm: 2,
 
   score: ([page, , anchor, , score]) => {
-    if (/^docs\/how-to\//.test(page)) return score * (anchor.startsWith("#index-") ? 4 : 2);
-    if (/^(docs\/(concepts|tutorials|faq)|bindings)/.test(page)) return score * 1.5;
+    if (/^docs\/[^/]+$/.test(page)) return score * (anchor.startsWith("#index-") ? 4 : 2);
+    if (/^(bindings|examples)/.test(page)) return score * 1.5;
     return /^(docs\/design|ARCHITECTURE|CONTRIBUTING|tests)/.test(page) ? score / 2 : score;
   },
 };

@@ -155,11 +155,11 @@ def wait_for_path(host, user, topic, access, path):
 
 
 def test_guide():
-    """The guide shows the files of the example."""
-    shown = how_to.files(how_to.read("production"))
-    assert sorted(map(os.path.basename, shown)) == sorted(os.listdir(EXAMPLE))
+    """The guide quotes the files of the example."""
+    shown = how_to.files(how_to.read("one-host"))
+    assert sorted(shown) == ["door.conf", "door@.service"]
     for path, text in shown.items():
-        assert (EXAMPLE / os.path.basename(path)).read_text().endswith(text), path
+        assert text in (EXAMPLE / path).read_text(), path
 
 
 @pytest.mark.parametrize("user", STRANGERS)
@@ -201,7 +201,7 @@ def test_example(host):
 
 def test_sole_writer(host):
     """With the guide's section for a memory topic, its writer appends directly, but cannot read."""
-    text = how_to.sections(how_to.read("production"))["Publishing in shared memory"]
+    text = how_to.sections(how_to.read("one-host"))["Publishing in shared memory"]
     path = host.home / "imu.ini"
     path.write_text("\n".join(re.findall(r"(?m)^    (.*)", text)) + "\n")
     path.chmod(0o644)

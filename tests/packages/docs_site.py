@@ -65,7 +65,7 @@ def test_colors(page, scheme):
         return max(map(int, re.findall(r"\d+", page.evaluate(script))[:3])) < 128
 
     page.emulate(1280, 900, scheme)
-    page.open((SITE / "docs/how-to/queues.html").as_uri())
+    page.open((SITE / "docs/queues.html").as_uri())
     for background, text in ("body", "article p"), (".highlight", ".highlight pre"):
         assert is_dark(background, "backgroundColor") == (scheme == "dark"), background
         assert is_dark(text, "color") == (scheme == "light"), text
@@ -76,15 +76,15 @@ def test_colors(page, scheme):
 @pytest.mark.parametrize(
     "query, first",
     [
-        ("queue", "docs/how-to/queues"),
-        ("retry", "docs/how-to/queues"),
-        ("Node.js", "docs/how-to/kafka-clients"),
-        ("golang", "docs/how-to/kafka-clients"),
-        ("containers", "docs/how-to/containers"),
-        ("docker", "docs/how-to/containers"),
-        ("backup", "docs/how-to/one-broker"),
-        ("cron", "docs/how-to/scheduled-jobs"),
-        ("pubsub", "docs/concepts/patterns"),
+        ("queue", "docs/queues"),
+        ("retry", "docs/queues"),
+        ("Node.js", "docs/kafka-clients"),
+        ("golang", "docs/kafka-clients"),
+        ("containers", "docs/containers"),
+        ("docker", "docs/containers"),
+        ("backup", "docs/one-host"),
+        ("cron", "docs/queues"),
+        ("pubsub", "docs/publish-subscribe"),
         ("bus_send_async", "docs/site/c/producer"),
     ],
 )

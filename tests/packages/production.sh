@@ -138,6 +138,7 @@ first_boot() {
     expect_progress
 
     follow 'A monitor'
+    follow 'Changing the definitions'
 
     useradd --groups shmbus,shmbus-direct stranger
     expect_closed

@@ -3,7 +3,7 @@
 
 Unprivileged programs and a forwarder run on host-a all week, and nothing restarts a program that
 fails. After each chore they must all work, no request may have been denied, and the health of every
-host must return to OK by itself. The commands are taken from the guides in docs/how-to."""
+host must return to OK by itself. The commands are taken from the pages in docs."""
 
 import contextlib
 import re
@@ -14,9 +14,9 @@ import how_to
 import nspawn
 import pytest
 
-ADMINISTRATION = how_to.sections(how_to.read("administration"))
-REMOTE_CLIENTS = how_to.sections(how_to.read("remote-clients"))
-ONE_BROKER = how_to.sections(how_to.read("one-broker"))
+ONE_HOST = how_to.sections(how_to.read("one-host"))
+REMOTE_CLIENTS = how_to.sections(how_to.read("remote-access"), level=3)
+FOLLOWED_BY_PRODUCTION_SH = "Three programs", "A monitor", "Changing the definitions"
 
 PROGRAMS = {
     "producer": "produce orders <>input",
@@ -78,10 +78,16 @@ def as_user(name):
 class Week:
     def __init__(self, center, hosts):
         self.center, self.hosts, self.a = center, hosts, hosts[0]
-        self.orders, self.sections = [], dict(ADMINISTRATION)
+        self.orders = []
+        self.sections = {
+            title: text
+            for title, text in ONE_HOST.items()
+            if "host-a#" in text and title not in FOLLOWED_BY_PRODUCTION_SH
+        }
 
-    def follow(self, title):
-        run_as_root(self.a, self.sections.pop(title))
+    def follow(self, *titles, host=None):
+        for title in titles:
+            run_as_root(host or self.a, self.sections.pop(title))
 
     def verify(self):
         order = f"order-{len(self.orders)}"
@@ -127,14 +133,15 @@ class Week:
         self.a.until("shmbusctl queue describe echo")
 
     def run_one_broker(self):
-        """Follows that guide up to the removal, on a host that is not needed yet."""
+        """Follows a broker from its start to its removal, on a host that is not needed yet."""
         host = self.hosts[2]
-        *life, removal = (text for text in ONE_BROKER.values() if "host-a#" in text)
         host.run("systemd-sysusers --inline 'u '{anna,bert,carl,prometheus}' -'")
         host.run("usermod -aG shmbus anna; usermod -aG shmbus bert; usermod -aG shmbus-admin carl")
         salaries = "[topic salaries]\ndirect = user:bert\nreaders = user:anna\n"
         host.run("shmbusctl apply /dev/stdin", stdin=salaries)
-        run_as_root(host, "".join(life))
+        self.follow("Starting and stopping", "Checking that it works", "Sizing", host=host)
+        self.follow("The web console", "Prometheus", host=host)
+        self.follow("Making a backup", "Restoring a backup", host=host)
 
         # The restored bus has the topic and its rights.
         host.run(f"echo 100 | {as_user('bert')} shmbusctl produce -X direct=require salaries")
@@ -147,7 +154,7 @@ class Week:
         assert "shmbus_data_used_bytes" in metrics, metrics
 
         host.run("echo frame | shmbusctl produce frames")
-        run_as_root(host, removal)
+        self.follow("Removing everything", host=host)
         assert host.run("find /dev/shm /var/lib -name 'shmbus*'").stdout == ""
 
         # The journal has the rejection of anna's record, which verify() would take for a fault.

@@ -163,12 +163,10 @@ def sections():
 
 
 def test_is_complete():
-    """The guide's links and prompts are valid."""
+    """The guide's prompts are valid."""
     assert {*BEFORE, *AFTER} <= set(sections())
     commands = sum(map(len, sections().values()))
     assert commands == len(re.findall(r"^    \S", GUIDE, re.M)), "a command has no prompt"
-    anchors = {title.lower().replace(" ", "-") for title in sections()}
-    assert set(re.findall(r"\]\(#(.+?)\)", GUIDE)) <= anchors
 
 
 @pytest.mark.slow

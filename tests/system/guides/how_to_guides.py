@@ -52,7 +52,7 @@ def test_scheduled_jobs_from_a_backup(bus):
     bus.busctl("topic", "delete", "--yes", "invoices")
     bus.busctl("topic", "create", "invoices")
 
-    section = how_to.sections(how_to.read("administration"))["Getting one topic back from a backup"]
+    section = how_to.sections(how_to.read("one-host"))["Getting one topic back from a backup"]
     (recipe,) = re.findall(r"(?s)```sh\n(.*?)```", section)
     line = recipe.replace("/mnt/backup/", "").replace("\n", " ")
     how_to.follow(bus, f"    $ {line}\n", bus.environment())

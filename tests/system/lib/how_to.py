@@ -14,9 +14,9 @@ def read(name):
     return (harness.SOURCE / f"docs/{name}.md").read_text()
 
 
-def sections(text):
-    """Returns the text of each section by its title."""
-    return dict(re.findall(r"(?ms)^## (.+?)\n(.*?)(?=^## |\Z)", text))
+def sections(text, level=2):
+    """Returns the text of each section whose heading has that level, by its title."""
+    return dict(re.findall(rf"(?ms)^#{{{level}}} (.+?)\n(.*?)(?=^#{{2,{level}}} |\Z)", text))
 
 
 def commands(text):

@@ -9,14 +9,21 @@ import textwrap
 
 import forwarding
 import harness
+import how_to
 import mqtt
 import pytest
 
-GUIDE = (harness.SOURCE / "docs/mqtt.md").read_text()
+GUIDE = how_to.read("mqtt")
 PASSWORD = "a long secret"
 READING = '{"celsius":61.5}'
 
 pytestmark = mqtt.NEEDS
+
+
+def with_forwarding():
+    """Returns the guide, with the steps of docs/forwarding.md to which it refers."""
+    steps = re.search(r"(?s)## 1\..*(?=Start both links)", how_to.read("forwarding"))[0]
+    return GUIDE.replace("## 3. The links", steps)
 
 
 def start_units(link, broker, command):
@@ -77,7 +84,7 @@ def test_gateway():
         link.center.start()
         os.chdir(link.directory)
         # Mosquitto 2.0.11 leaks a subscription that is repeated.
-        broker, text = mqtt.Mosquitto(link.edge, leaks=True), GUIDE
+        broker, text = mqtt.Mosquitto(link.edge, leaks=True), with_forwarding()
         for old, new in (
             ("PASSWORD", PASSWORD),
             ("/etc/shmbus/forward|/etc/mosquitto/conf.d", link.directory),

@@ -18,7 +18,7 @@ import ssh
 
 pytestmark = ssh.NEEDS
 
-SECTIONS = how_to.sections(how_to.read("second-computer"))
+SECTIONS = how_to.sections(how_to.read("remote-access"))
 HAS_PYTHON_BINDING = os.environ.get("HAVE_PYTHON_BINDING", "yes") == "yes"
 SYS_PIDFD_GETFD = 438
 
