@@ -11,6 +11,8 @@
 #include <string.h>
 #include <strings.h>
 
+#define NO_BREAK_SPACE "\xc2\xa0"
+
 int
 setting_file_read(struct setting_file *file, FILE *stream)
 {
@@ -74,6 +76,19 @@ check_controls(const char *text, const char *end)
     return 0;
 }
 
+/** Text from a web page may have no-break spaces, which would invisibly extend a value. */
+static int
+check_spaces(const char *text)
+{
+    for (const char *at = text; (at = strstr(at, NO_BREAK_SPACE)); at++) {
+        char after = at[strlen(NO_BREAK_SPACE)];
+        if (at == text || strchr("=: \t", at[-1]) || after == '\0' || strchr("=#; \t", after))
+            return err_set(BUS_ERR_INVALID_CONFIG,
+                "the line has a no-break space (U+00A0): replace it with an ordinary one");
+    }
+    return 0;
+}
+
 static bool
 may_hide_user(const char *comment)
 {
@@ -106,11 +121,14 @@ parse_line(char *text, char *end, setting_file_span *span, struct setting_line *
     /* A comment in an older encoding does no harm, so it need not stop a program. */
     size_t length = span ? span(text) : strlen(text);
     rc = encoding_check(text, length);
+    if (rc < 0)
+        return rc;
 
     *line = (struct setting_line){
         .is_indented = start > text, .may_hide_user = may_hide_user(text + length)};
     text[length] = '\0';
     line->text = trim(text);
+    rc = check_spaces(line->text);
     return rc < 0 ? rc : 1;
 }
 

@@ -28,7 +28,11 @@ def test_usage():
             ((*to, "-F", bus.directory, "t"), "", "cannot read"),
             ((*to, "t"), "\nnope=1", "stdin:2: No such configuration property"),
             ((*to, "t"), "acks", "expected NAME=VALUE"),
-            ((*to, "t"), "\ufeff# a\r\n  acks = all \r\nnope=1\r\n", "stdin:3: No such"),
+            (
+                (*to, "t"),
+                "\ufeff# a\r\n  enable.auto.commit = False \r\nnope=1\r\n",
+                "stdin:3: No such",
+            ),
             ((*to, "t"), "enable.auto.commit=false #1", "must be false"),  # a part of the value
             ((*to, "t"), "a\0c\0k\0s\0", "save the file as UTF-8"),
             ((*to, "-F", "/dev/zero", "t"), "", "larger than the limit of 1 MiB"),

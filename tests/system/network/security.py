@@ -522,8 +522,9 @@ def test_password_files():
             with wire.Client(bus.kafka()[0]) as client:
                 assert log_in(client, user, text) == (0, "")
 
-        path.write_bytes("ë".encode() * 1000)
-        expect_denied(bus.busctl("user", "add", "carl", "-f", path, check=False), "too long")
+        for text, reason in (("ë" * 1000, "too long"), ("secret \r\n", "ends with a blank")):
+            path.write_bytes(text.encode())
+            expect_denied(bus.busctl("user", "add", "carl", "-f", path, check=False), reason)
 
 
 def test_sasl_root_is_no_administrator():

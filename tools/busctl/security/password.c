@@ -6,6 +6,7 @@
 #include "base/trusted_path.h"
 #include "text/encoding.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -53,7 +54,13 @@ read_line(const struct ctl *ctl, FILE *from, struct password *password)
         return ctl_fail(ctl, "cannot read the password: %s; nothing was changed", err_text());
 
     memmove(text, text + mark, size - (size_t)mark + 1);
-    return check_password(ctl, password);
+    int code = check_password(ctl, password);
+
+    /* On Windows, `echo secret > file` writes the blank too. */
+    if (code == CTL_OK && isblank((unsigned char)text[password->bytes - 1]))
+        return ctl_fail(ctl, "the password ends with a blank: remove it, or type such a password "
+                             "at the prompt; nothing was changed");
+    return code;
 }
 
 static int
