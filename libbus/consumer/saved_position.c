@@ -56,7 +56,13 @@ parse_position(const char *text, int64_t *offset, int64_t *epoch)
         return NULL;
     if (id_at == 0 || *offset < 0 || *epoch < -1 || *epoch > INT32_MAX)
         return NULL;
-    return text + id_at;
+
+    /* A text that was truncated, or read from a file with its line ending, must not pass for the
+     * position in another log: the program would then process all records again. */
+    const char *id = text + id_at;
+    size_t length = strspn(id, "0123456789abcdef-");
+    bool is_last = id[length + strspn(id + length, " \t\r\n")] == '\0';
+    return length == TOPIC_ID_BYTES - 1 && is_last ? id : NULL;
 }
 
 int
@@ -82,7 +88,8 @@ bus_position_restore(
     /* The log may have lost records since the position was saved, and have others at their offsets.
      * The reader then continues where the saved epoch ends. An `end` of -1 means that the topic id
      * or the epoch does not belong to this log. */
-    int64_t end = strcmp(saved_id, topic_id_text(reader->topic_id.b, id)) == 0 ? offset : -1;
+    topic_id_text(reader->topic_id.b, id);
+    int64_t end = strncmp(saved_id, id, strlen(id)) == 0 ? offset : -1;
     if (end >= 0 && epoch >= 0)
         rc = reader_find_epoch_end(
             consumer->bus, topic, partition, (int32_t)epoch, consumer_deadline_ns(consumer), &end);
