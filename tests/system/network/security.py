@@ -792,8 +792,11 @@ def test_invalid_certificates():
     with temporary_authority() as c, harness.Bus() as bus:
         server, anna, nothing = (c.directory / name for name in ("server.pem", "anna.key", "none"))
         reason = "the file contains no PEM certificate"
+        wide = c.directory / "utf-16.pem"
+        wide.write_text(server.read_text(), "utf-16")
         for settings, message in (
             ({}, "set ssl.certificate.location"),
+            ({"ssl.certificate.location": wide}, "UTF-16: save the file as UTF-8"),
             (
                 {"ssl.certificate.location": nothing},
                 f"location={nothing}: No such file or directory",
