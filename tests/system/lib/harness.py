@@ -86,6 +86,13 @@ def expect_failure(done, code, *words):
     assert done.returncode == code and not missing, (code, missing, done)
 
 
+def dict_of_unique_keys(pairs):
+    """Returns the members of a JSON object. Python's parser would hide a repeated key."""
+    members = dict(pairs)
+    assert len(members) == len(pairs), f"a key is repeated: {pairs}"
+    return members
+
+
 def drop_root():
     """A preexec_fn that makes the child unprivileged. Does nothing unless run as root."""
     if os.geteuid() == 0:
@@ -544,7 +551,7 @@ class Bus:
     def json(self, *arguments, **options):
         """Runs busctl with --json and returns the objects it prints, one per line."""
         return [
-            json.loads(line)
+            json.loads(line, object_pairs_hook=dict_of_unique_keys)
             for line in self.busctl("--json", *arguments, **options).stdout.splitlines()
         ]
 

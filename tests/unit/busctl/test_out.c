@@ -165,6 +165,39 @@ test_times(void)
 }
 
 static void
+emit_extremes(struct out *out)
+{
+    static const char controls[] = "\"\\/\b\f\r\t\0\x1f\x7f\xc2\x9b\xe2\x80\xa8{";
+    out_object(out, NULL);
+    out_integer(out, "min", INT64_MIN);
+    out_integers(out, "ids", (int32_t[]){0, -1, INT32_MAX}, 3);
+    out_bytes(out, "text", controls, sizeof controls - 1);
+    out_bytes(out, "cut", "\n\xc3", 2);
+    out_end(out);
+}
+
+static void
+test_extremes(void)
+{
+    char *bytes = NULL;
+    size_t size;
+    FILE *to = open_memstream(&bytes, &size);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(to);
+    struct out *out = out_json_open(to);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(out);
+
+    emit_extremes(out);
+    CU_ASSERT_TRUE(out_close(&out));
+    fclose(to);
+
+    CU_ASSERT_STRING_EQUAL(bytes,
+        "{\"min\":-9223372036854775808,\"ids\":[0,-1,2147483647],"
+        "\"text\":\"\\\"\\\\/\\b\\f\\r\\t\\u0000\\u001F\x7f\\u009B\\u2028{\","
+        "\"cut\":{\"base64\":\"CsM=\"}}\n");
+    free(bytes);
+}
+
+static void
 emit_long_table(struct out *out)
 {
     out_list(out, NULL);
@@ -204,6 +237,7 @@ static const struct unit_case cases[] = {
     {"formats an object with lists", test_object},
     {"an empty table prints nothing", test_empty_table},
     {"formats bytes and pairs", test_bytes},
+    {"JSON has all escapes, and the lowest integer", test_extremes},
     {"formats times", test_times},
     {"a long table has only one header", test_long_table_has_one_header},
     {NULL, NULL},

@@ -10,7 +10,7 @@
  *
  * The top level is an object or a list. An object contains fields and lists; a list contains
  * objects, all with the same keys in the same order. Keys are static strings of lowercase words
- * joined by '_'.
+ * joined by '_', and an object must not get a key twice.
  */
 #ifndef BUSCTL_OUTPUT_OUT_H
 #define BUSCTL_OUTPUT_OUT_H
