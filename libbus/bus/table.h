@@ -73,6 +73,14 @@ int bus_table_open(
     struct bus *bus, const char *name, const struct bus_config *config, struct bus_table **table);
 
 /**
+ * Like bus_table_open(), for a program that needs only one key, which is copied. The handle still
+ * reads the whole topic, but keeps no other entry, so the size of the table costs it no memory. A
+ * call that names another key fails with INVALID_ARGUMENT.
+ */
+int bus_table_open_key(struct bus *bus, const char *name, const void *key, size_t key_size,
+    const struct bus_config *config, struct bus_table **table);
+
+/**
  * Closes a table. Waits for the writes of bus_table_put_async(), and fails, like
  * bus_producer_close(). The handle is freed in any case. Thread: owner, and no other call may be in
  * progress. Blocks: up to `timeout_ms`.

@@ -18,6 +18,7 @@
 
 #include <bus/consumer.h>
 #include <bus/table.h>
+#include <string.h>
 
 struct entry {
     UT_hash_handle hh;
@@ -32,10 +33,24 @@ struct entry {
     char bytes[];    /* the key, a NUL, the value and a NUL */
 };
 
-/** Zero it, and set the first two fields. */
+/** Selects the keys that a handle keeps. */
+struct key_filter {
+    void *key; /* NULL: all keys */
+    size_t key_size;
+};
+
+/** Returns true if the filter selects the key. */
+static inline bool
+key_filter_accepts(const struct key_filter *filter, const void *key, size_t size)
+{
+    return !filter->key || (size == filter->key_size && memcmp(key, filter->key, size) == 0);
+}
+
+/** Zero it, and set the first three fields. */
 struct table_contents {
     int64_t ttl_ms; /* 0: entries do not expire */
     int64_t bytes_max;
+    struct key_filter filter; /* borrows its key */
 
     struct entry *by_key; /* hash table, with a reference to each entry; includes tombstones */
     struct entry *by_offset;

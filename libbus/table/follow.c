@@ -420,7 +420,8 @@ load(struct bus_table *table)
     int64_t limit_ms = max_i64(table->definition.delete_retention_ms / 2, LOAD_LIMIT_MS_MIN);
     for (;; limit_ms *= 2) {
         struct load load = {.contents = {.ttl_ms = table->definition.ttl_ms,
-                                .bytes_max = table->consumer->settings.table_max_bytes}};
+                                .bytes_max = table->consumer->settings.table_max_bytes,
+                                .filter = table->filter}};
         int64_t start_ms = boot_clock_ms();
         int rc = read_log(table, &load);
         bool is_doubtful = rc > 0 && boot_clock_ms() - start_ms > limit_ms;

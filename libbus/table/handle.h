@@ -40,6 +40,7 @@ struct bus_table {
     bus_table_wait_callback *on_wait; /* may be NULL */
     void *wait_context;
 
+    struct key_filter filter; /* owns its key */
     struct table_contents contents;
     struct entry *returned; /* a reference to the entry that the application has got last */
 
@@ -68,7 +69,10 @@ struct bus_table {
     struct bus_record records[TABLE_POLL_RECORDS];
 };
 
-/** Returns 0, or fails with INVALID_ARGUMENT for an empty key, or in a forked child. */
+/** Sets and returns the INVALID_ARGUMENT error for an empty key in the table `name`. */
+int table_reject_empty_key(const char *name);
+
+/** Returns 0, or fails with INVALID_ARGUMENT for an empty or filtered key, or in a forked child. */
 int table_check_key(const struct bus_table *table, const void *key, size_t key_size);
 
 /** Notifies a watcher of the changes that another call has applied. Thread: owner. */

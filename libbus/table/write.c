@@ -9,14 +9,23 @@
 #include "process/fork.h"
 
 int
+table_reject_empty_key(const char *name)
+{
+    return err_set(BUS_ERR_INVALID_ARGUMENT,
+        "table %s: the key is empty: a key needs at least one byte", name);
+}
+
+int
 table_check_key(const struct bus_table *table, const void *key, size_t key_size)
 {
     if (fork_is_inherited(table->fork_depth))
         return fork_error();
-    if (key && key_size > 0)
-        return 0;
-    return err_set(BUS_ERR_INVALID_ARGUMENT,
-        "table %s: the key is empty: a key needs at least one byte", table->name);
+    if (!key || key_size == 0)
+        return table_reject_empty_key(table->name);
+    if (!key_filter_accepts(&table->filter, key, key_size))
+        return err_set(BUS_ERR_INVALID_ARGUMENT,
+            "table %s: the handle was opened for another key: use bus_table_open()", table->name);
+    return 0;
 }
 
 static void

@@ -100,6 +100,27 @@ def test_writes_load_nothing(bus):
     assert table(bus, "list", *limit, "-f", "%k", "large") == "c"
 
 
+def test_one_key_is_loaded(bus):
+    """get, add and the conditional writes keep only their key, so any table fits."""
+    table(bus, "create", "huge")
+    others = "".join(f"k{i}:{i}\n" for i in range(1000))
+    bus.busctl("produce", "-Z", "-k", ":", "huge", stdin=f"k:1\ngone:1\n{others}k:2\ngone:\n")
+
+    def run(command, *arguments):
+        limit = "-X", "table.max.bytes=10000"
+        return bus.busctl("table", command, *limit, "huge", *arguments, check=False)
+
+    expect_failure(run("list"), 1, "table.max.bytes")
+    expect_failure(run("get", "gone"), 1, "has no key")
+    expect_failure(run("get", ""), 1, "the key is empty")
+    assert run("get", "k").stdout == "2\n"
+    assert run("add", "k", 5).stdout == "7\n"
+    expect_failure(run("put", "--if-absent", "k", "8"), 4, "exists")
+    assert run("put", "--if-value", "7", "k", "8").returncode == 0
+    assert run("delete", "--if-value", "8", "k").returncode == 0
+    expect_failure(run("get", "k"), 1, "has no key")
+
+
 def test_default_size_limit():
     """A table with a ttl does not inherit log.retention.bytes, but similar topics do."""
     with harness.Bus(settings={"log.retention.bytes": 1234567}) as own:

@@ -283,6 +283,24 @@ def test_memory_limit_in_reload(bus, name):
 # ---- deleted keys ----
 
 
+def test_handle_for_one_key(bus, name):
+    """A handle for one key follows only that key, also after a load, and rejects any other."""
+    create(bus, name, a="1", ab="2")
+    reader = handle(bus, None)
+    reader.call("open-key", name, "a")
+    reader.drain()
+    assert reader.copy == {"a": "1"}
+    for call in ("get", "ab"), ("put", "b", "1"):
+        with fails("INVALID_ARGUMENT", "another key"):
+            reader.call(*call)
+
+    bus.busctl("topic", "delete", "--yes", name)
+    create(bus, name, a="3", b="4")
+    reader.call("sync", LONG_MS)
+    reader.drain()
+    assert reader.copy == {"a": "3"}
+
+
 def test_removed_tombstone(bus, name):
     """An idle handle drops a key whose tombstone compaction has removed, without a sync. With
     no_wait, it leaves that load to another call."""

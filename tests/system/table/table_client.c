@@ -255,6 +255,14 @@ open_table(char **words)
     return bus_table_open(bus, table_name, NULL, &table);
 }
 
+/* TABLE KEY */
+static int
+open_key(char **words)
+{
+    snprintf(table_name, sizeof table_name, "%s", words[0]);
+    return bus_table_open_key(bus, table_name, words[1], strlen(words[1]), NULL, &table);
+}
+
 static int
 get(char **words)
 {
@@ -426,6 +434,7 @@ static const struct {
     int (*run)(char **words);
 } commands[] = {
     {"open", open_table},
+    {"open-key", open_key},
     {"put", put},
     {"delete", delete_key},
     {"fill", fill},

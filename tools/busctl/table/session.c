@@ -71,11 +71,25 @@ open_producer(struct table_session *session, struct bus_config *config)
     return rc < 0 ? rc : bus_producer_topic(session->producer, session->name, &session->topic);
 }
 
+static int
+open_table(
+    struct table_session *session, const struct table_action *action, struct bus_config *config)
+{
+    struct bus *bus = session->ctl->bus;
+    if (action->only_writes && !session->has_condition)
+        return open_producer(session, config);
+    if (!action->needs_key)
+        return bus_table_open(bus, session->name, config, &session->table);
+
+    const char *key = session->arguments[0];
+    return bus_table_open_key(bus, session->name, key, strlen(key), config, &session->table);
+}
+
 int
 table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action *action)
 {
-    struct table_session session = {.ctl = ctl};
     struct bus_config *config = bus_config_new();
+    struct table_session session = {.ctl = ctl, .config = config};
     if (!config)
         return ctl_no_memory(ctl);
 
@@ -84,9 +98,7 @@ table_session_run(struct ctl *ctl, struct opts *opts, const struct table_action 
         code = ctl_connect_with(ctl, config, &ctl->bus);
     if (code == CTL_OK) {
         bus_on_log(ctl->bus, ctl_print_warning, ctl);
-        int rc = action->only_writes && !session.has_condition
-                     ? open_producer(&session, config)
-                     : bus_table_open(ctl->bus, session.name, config, &session.table);
+        int rc = open_table(&session, action, config);
         code = rc < 0 ? ctl_fail_bus(ctl, rc, NULL) : action->run(&session);
     }
 
