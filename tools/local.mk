@@ -118,6 +118,10 @@ libbusctl_a_SOURCES += \
 	tools/busctl/records/work.c
 
 libbusctl_a_SOURCES += \
+	tools/busctl/json/scan.c \
+	tools/busctl/json/scan.h
+
+libbusctl_a_SOURCES += \
 	tools/busctl/mcap/format.c \
 	tools/busctl/mcap/format.h \
 	tools/busctl/mcap/input.c \

@@ -56,6 +56,7 @@ BEGIN {
     layer_of(22, "busd/http")
     layer_of(23, "busd/console")
     layer_of(24, "busd")
+    layer_of(24.5, "tools/busctl/json")
     layer_of(25, "tools/busctl/output tools/busctl/mcap")
     layer_of(26, "tools/busctl/cli")
     layer_of(27, "tools/busctl/group tools/busctl/records " \
