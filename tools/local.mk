@@ -40,6 +40,8 @@ libbusctl_a_SOURCES += \
 	tools/busctl/cli/opt.h \
 	tools/busctl/cli/partition_list.c \
 	tools/busctl/cli/partition_list.h \
+	tools/busctl/cli/record_limit.c \
+	tools/busctl/cli/record_limit.h \
 	tools/busctl/cli/replicas.c \
 	tools/busctl/cli/replicas.h \
 	tools/busctl/cli/timeparse.c \

@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests `busctl consume --decode`."""
+"""Tests `busctl consume --decode`, and the limits on the output of its command and of `reply`."""
 
+import os
 import signal
 
 import harness
 import pytest
 
 BUSCTL = harness.BUILD / "tools/busctl/busctl"
+
+# Only a kill ends this command. Its output is finite, so that a failure cannot fill the memory.
+TOO_MUCH = "head -c 65M /dev/zero; tail -f /dev/null"
 
 
 @pytest.fixture(scope="module")
@@ -51,6 +55,44 @@ def test_missing_command(bus):
     done = bus.busctl(*consume, "--decode", "no-such-decoder", check=False)
     harness.expect_failure(done, 1, "no-such-decoder", "check its name")
     assert bus.busctl(*consume).stdout == "one\ntwo\nthree\n"
+
+
+def test_endless_output(bus):
+    """A command that writes too much is killed. That ends the run, and a group commits nothing."""
+    consume = "consume", "-G", "endless", "-e", "words"
+    done = bus.busctl(*consume, "--decode", TOO_MUCH, check=False)
+    harness.expect_failure(done, 1, "offset 0", "exceeds the limit of 67108864 bytes")
+    assert bus.busctl(*consume).stdout == "one\ntwo\nthree\n"
+
+
+def test_output_of_descendant(bus):
+    """A descendant that outlives the command can write as much as the command, and no more."""
+    proceed, report = bus.directory / "proceed", bus.directory / "report"
+    os.mkfifo(proceed)
+    writes = f"head -c 1M /dev/zero && echo some >>{report}; head -c 64M /dev/zero"
+    decoder = (
+        f"{{ read _ <{proceed}; {writes}; echo $? >>{report}; }} 2>/dev/null & cat >/dev/stdout"
+    )
+    assert bus.busctl("consume", "-c", 1, "--decode", decoder, "words").stdout == "one\n"
+
+    proceed.write_text("\n")
+    harness.until(lambda: report.exists() and report.read_text()[-2:-1].isdigit(), "the report")
+    assert report.read_text() == "some\n1\n"
+
+
+def test_endless_reply(bus):
+    """reply kills a command whose output exceeds what the reply topic can take, and serves on."""
+    bus.busctl("topic", "create", "sized.replies", "-p", 1, "-c", "max.message.bytes=2m")
+    script = f'read -r size; [ "$size" = all ] || exec head -c "$size" /dev/zero; {TOO_MUCH}'
+    reply = "reply", "-X", "buffer.memory=64k", "sized", "--", "sh", "-c", script
+    server = bus.spawn([BUSCTL, "--socket", bus.socket, *reply], "reply")
+    server.until(lambda p: "serving" in p.err(), "the server")
+
+    request = "request", "-t", "1m", "-f", "%S", "sized"
+    done = bus.busctl(*request, "all", check=False)
+    harness.expect_failure(done, 1, "2097152 bytes", "sized.replies", "max.message.bytes")
+    assert bus.busctl(*request, "2000000").stdout == "2000000"
+    assert server.stop() == 0
 
 
 def test_interrupt(bus):

@@ -4,6 +4,8 @@ confirmations and units of the other commands."""
 
 import base64
 import json
+import os
+import resource
 import signal
 
 import harness
@@ -109,6 +111,112 @@ def test_json_defaults():
     assert [header["key"] for header in row["headers"]] == ["own", "added"], row
 
 
+def test_json_notations():
+    """produce -J reads every notation that JSON has for a record."""
+    create("notations")
+    text = (
+        ' {\t"\\u0076alue" : "\\"\\\\\\/\\b\\f\\n\\r\\t\\u007F\\u0080\\u07ff\\u0800\\uFFFF" } \n'
+        '{"value":"\\ud800\\udc00\\uDBFF\\uDFFF\u00e4","key":{ "base64":"\\/w==" },"headers":[ ]}\n'
+        '{"headers":null,"value":{"base64":""},"partition":-0,"topic":[{}],"offset":1e3}\n'
+    )
+    bus.busctl("produce", "-J", "notations", stdin=text)
+    assert [(row["key"], row["value"]) for row in contents("notations")] == [
+        (None, '"\\/\b\f\n\r\t\x7f\x80\u07ff\u0800\uffff'),
+        (encoded(b"\xff"), "\U00010000\U0010ffff\u00e4"),
+        (None, ""),
+    ]
+
+
+@pytest.mark.parametrize(
+    "options, text, expected",
+    [
+        (
+            "-k ,",
+            "\ufeffa,1\r\n\ufeffb,\r2\r\r\nc,3\r",
+            [("a", "1"), ("\ufeffb", "\r2\r"), ("c", "3\r")],
+        ),
+        ("-Z -k ,", "a,\r\n", [("a", None)]),
+        ("-k ,", "\ufeff", []),
+        (r"-k , -D \n", "\ufeffa,1\r\n", [("a", "1\r")]),
+        (r"-k , -D \r\n", "\ufeffa,1\r\r\n", [("a", "1\r")]),
+        ("-J", '\ufeff{"value":"1"}\r\n\r\n', [(None, "1")]),
+        ("--key k", "\ufeff1\r\n", [("k", "\ufeff1\r")]),
+    ],
+    ids=["keys", "tombstone", "empty", "newline", "crlf", "json", "plain"],
+)
+def test_windows_text(options, text, expected, request):
+    """With -k or -J, each file loses its byte-order mark and, without -D, the CR of each CRLF."""
+    topic = f"windows.{request.node.callspec.id}"
+    create(topic)
+    path = bus.directory / topic
+    path.write_bytes(text.encode())
+    bus.busctl("produce", *options.split(), topic, path, "-", stdin=text)
+    assert [(row["key"], row["value"]) for row in contents(topic)] == expected * 2
+
+
+def test_other_encodings():
+    """With -k or -J, UTF-16 is rejected. A value of -k may still have any bytes."""
+    create("encodings")
+    path = bus.directory / "encoded"
+    text = '{"value":"\u00e4"}\r\n'
+    for options, data in (
+        ("-k :", f"\ufeff{text}".encode("utf-16-le")),
+        ("-k :", f"\ufeff{text}".encode("utf-16-be")),
+        ("-J", f"\ufeff{text}".encode("utf-16-le")),
+        ("-J", text.encode("utf-16-le")),
+        ("-J", text.encode("latin-1")),
+    ):
+        path.write_bytes(data)
+        done = bus.busctl("produce", *options.split(), "encodings", path, check=False)
+        expect_failure(done, 1, "save the file as UTF-8", "nothing was sent")
+
+    path.write_bytes(b"k:\xff\xfe\0\n")
+    bus.busctl("produce", "-k", ":", "encodings", path)
+    bus.busctl("produce", "encodings", "-w", path)
+    assert values("encodings") == [encoded(b"\xff\xfe\0"), encoded(b"k:\xff\xfe\0\n")]
+
+
+@pytest.mark.unsanitized("a sanitizer needs more memory than the limit")
+@pytest.mark.parametrize(
+    "command, setting",
+    [
+        ("produce endless", "max.message.bytes"),
+        ("produce -w endless", "max.message.bytes"),
+        ("produce -J endless", "max.message.bytes"),
+        ("produce --compression zstd endless", "buffer.memory"),
+        ("table put endless key", "max.message.bytes"),
+        ("request endless", "max.message.bytes"),
+        ("request -w endless", "max.message.bytes"),
+    ],
+)
+def test_endless_input(command, setting):
+    """An input without an end is rejected within 64 MiB of memory."""
+    bus.busctl("table", "create", "endless")
+
+    def prepare():
+        os.dup2(os.open("/dev/zero", os.O_RDONLY), 0)
+        resource.setrlimit(resource.RLIMIT_DATA, (64 << 20, 64 << 20))
+
+    done = bus.busctl(*command.split(), check=False, preexec=prepare)
+    expect_failure(done, 1, "more than 33554432 bytes", "too large for topic endless", setting)
+
+
+def test_large_input():
+    """A record that exceeds buffer.memory is sent if its topic can take it, also as JSON."""
+    create("-c", "max.message.bytes=3m", "roomy")
+    produce = "produce", "-X", "buffer.memory=64k"
+    value = "\0" * 3_000_000
+    bus.busctl(*produce, "roomy", stdin=value)
+    bus.busctl(*produce, "-J", "roomy", stdin=lines({"value": value}))
+    bus.busctl(*produce, "-X", "create.topics=memory", "enlarged", stdin=value)
+    bus.busctl("produce", "--compression", "zstd", "roomy", stdin=value * 2)
+    sizes = bus.busctl("consume", "-e", "-f", "%S ", "roomy", "enlarged").stdout.split()
+    assert sorted(sizes) == ["3000000"] * 3 + ["6000000"]
+
+    done = bus.busctl(*produce, "roomy", stdin=value * 2, check=False)
+    expect_failure(done, 1, "more than 3145728 bytes")
+
+
 def test_invalid_files():
     """An invalid file sends nothing.
 
@@ -121,6 +229,15 @@ def test_invalid_files():
         ('{"value":"a"} \x1b', "malformed JSON"),
         ('{"value":"a","value":"b"}', "duplicate"),
         ("[" * 100_000, "malformed JSON"),
+        ('{"value":"a",}', "malformed JSON at column 14"),
+        ('{"value":"\\ud800"}', "malformed JSON"),
+        ('{"value":{"base64":"","base64":""}}', "duplicate"),
+        ('{"value":"a","topic":{"a":1,"a":2}}', "duplicate"),
+        ('{"value":"a","offset":9223372036854775808}', "too big"),
+        ('{"value":"a","timestamp":9223372036854775808}', "too big"),
+        ('{"value\\u0000":"a"}', "NUL"),
+        ('{"kye":"b","value":', "malformed JSON"),
+        ('{"value":"a","timestamp":1.0}', '"timestamp" must be'),
         ("[]", "expected an object"),
         ('{"key":"a"}', '"value" is missing'),
         ('{"value":"a","kye":"b"}', 'unknown field "kye"'),

@@ -3,11 +3,15 @@
  */
 #include "busctl/records/consume.h"
 
+#include "base/math.h"
 #include "busctl/cli/interrupt.h"
 #include "busctl/output/stdout.h"
 #include "busctl/records/handler.h"
 
 #include <stdlib.h>
+
+/* The output of a decoder may have this size or, for a large value, this multiple of its size. */
+enum { DECODED_BYTES_MAX = 64 << 20, DECODED_FACTOR_MAX = 16 };
 
 bool
 consume_put_fields(struct out *out, const struct bus_record *record)
@@ -89,8 +93,10 @@ consume_print_decoded(struct ctl *ctl, const char *decoder, const struct format 
         return consume_print(ctl, format, record, end);
 
     char *shell[] = {(char *)"/bin/sh", (char *)"-c", (char *)decoder, NULL};
+    int64_t bytes_max =
+        max_i64(DECODED_BYTES_MAX, (int64_t)record->value_size * DECODED_FACTOR_MAX);
     struct handler_output output;
-    int rc = handler_capture(shell, NULL, record, &output);
+    int rc = handler_capture(shell, NULL, record, (size_t)bytes_max, &output);
     if (rc < 0)
         return skip_undecoded(ctl, record, rc, end);
 

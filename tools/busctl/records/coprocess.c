@@ -28,7 +28,7 @@ open_buffers(struct coprocess *process)
         fopencookie(&process->queued, "w", (cookie_io_functions_t){.write = append_to_queue});
     if (!process->json_stream || !(process->json = out_json_open(process->json_stream)))
         return err_no_memory();
-    return input_init(&process->output, -1, "\n", 1);
+    return input_init(&process->output, -1, "\n", 1, NULL);
 }
 
 static void

@@ -25,10 +25,11 @@ struct handler_output {
 
 /**
  * Works like handler_run(), and after a success sets `output`, which the caller releases with
- * handler_output_fini().
+ * handler_output_fini(). Kills the command and fails with MESSAGE_TOO_LARGE if its output exceeds
+ * `bytes_max` or 2 GiB.
  */
 int handler_capture(char **command, struct bus_consumer *worker, const struct bus_record *record,
-    struct handler_output *output);
+    size_t bytes_max, struct handler_output *output);
 
 /** Releases the bytes. */
 void handler_output_fini(struct handler_output *output);

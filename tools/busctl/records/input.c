@@ -4,6 +4,7 @@
 #include "busctl/records/input.h"
 
 #include "base/err.h"
+#include "base/math.h"
 
 #include <errno.h>
 #include <poll.h>
@@ -14,11 +15,13 @@
 enum { FIRST_BYTES = 1 << 20 };
 
 int
-input_init(struct input *input, int fd, const char *separator, size_t separator_size)
+input_init(struct input *input, int fd, const char *separator, size_t separator_size,
+    struct record_limit *limit)
 {
     *input = (struct input){.fd = fd,
         .separator = separator,
         .separator_size = separator_size,
+        .limit = limit,
         .buffer = malloc(FIRST_BYTES),
         .capacity = FIRST_BYTES};
     return input->buffer ? 0 : err_no_memory();
@@ -83,9 +86,25 @@ input_next(struct input *input, char **record, size_t *size)
     return INPUT_RECORD;
 }
 
+/** Returns 0, or MESSAGE_TOO_LARGE if the incomplete record can never be sent. */
+static int
+check_limit(const struct input *input)
+{
+    struct record_limit *limit = input->limit;
+    if (input->used > limit->bytes)
+        record_limit_update(limit);
+    if (input->used <= limit->bytes)
+        return 0;
+
+    return err_set(BUS_ERR_MESSAGE_TOO_LARGE,
+        "the record has more than %zu bytes, and is too large for topic %s: %s, or raise %s",
+        limit->bytes, limit->topic,
+        input->separator_size > 0 ? "check the record delimiter" : "split it", limit->setting);
+}
+
 /**
  * Moves the incomplete record to the start of the buffer, and doubles the buffer if it is still
- * half full.
+ * half full. The buffer grows only a little past the limit.
  */
 static int
 ensure_capacity(struct input *input)
@@ -98,15 +117,20 @@ ensure_capacity(struct input *input)
 
     if (input->used < input->capacity / 2)
         return 0;
-    if (input->used > INPUT_RECORD_BYTES_MAX)
-        return err_set(BUS_ERR_MESSAGE_TOO_LARGE, "record is larger than %d bytes: %s",
-            INPUT_RECORD_BYTES_MAX,
-            input->separator_size > 0 ? "check the record delimiter" : "split the file");
-    char *buffer = realloc(input->buffer, 2 * input->capacity);
+
+    size_t capacity = 2 * input->capacity;
+    if (input->limit) {
+        int rc = check_limit(input);
+        if (rc < 0)
+            return rc;
+        capacity = min_size(capacity, input->limit->bytes + FIRST_BYTES);
+    }
+
+    char *buffer = realloc(input->buffer, capacity);
     if (!buffer)
         return err_no_memory();
     input->buffer = buffer;
-    input->capacity *= 2;
+    input->capacity = capacity;
     return 0;
 }
 

@@ -4,24 +4,25 @@
 #ifndef BUSCTL_RECORDS_INPUT_H
 #define BUSCTL_RECORDS_INPUT_H
 
+#include "busctl/cli/record_limit.h"
+
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 
-enum { INPUT_RECORD_BYTES_MAX = 1 << 30 };
-
 struct input {
-    int fd;                /* borrowed */
-    const char *separator; /* terminates a record; borrowed */
-    size_t separator_size; /* 0: the whole input is one record */
-    char *buffer;          /* owned */
-    size_t capacity;       /* bytes */
-    size_t used;           /* bytes read into the buffer */
-    size_t at;             /* start of the next record */
-    size_t searched;       /* no separator starts before this position */
-    int64_t consumed;      /* bytes returned as records, including separators */
-    bool is_exhausted;     /* the last record has been returned */
-    bool end;              /* end of file was reached */
+    int fd;                     /* borrowed */
+    const char *separator;      /* terminates a record; borrowed */
+    size_t separator_size;      /* 0: the whole input is one record */
+    struct record_limit *limit; /* borrowed; NULL: the caller limits a record */
+    char *buffer;               /* owned */
+    size_t capacity;            /* bytes */
+    size_t used;                /* bytes read into the buffer */
+    size_t at;                  /* start of the next record */
+    size_t searched;            /* no separator starts before this position */
+    int64_t consumed;           /* bytes returned as records, including separators */
+    bool is_exhausted;          /* the last record has been returned */
+    bool end;                   /* end of file was reached */
 };
 
 /** Statuses returned by input_next(). */
@@ -32,7 +33,8 @@ enum {
 };
 
 /** Starts reading from `fd`. Returns 0 or -BUS_ERR_NO_MEMORY. */
-int input_init(struct input *input, int fd, const char *separator, size_t separator_size);
+int input_init(struct input *input, int fd, const char *separator, size_t separator_size,
+    struct record_limit *limit);
 
 /** Frees the buffer. */
 void input_fini(struct input *input);
@@ -46,8 +48,8 @@ int input_next(struct input *input, char **record, size_t *size);
 
 /**
  * Reads more input. Returns 0 (also after EINTR), a read(2) error, -BUS_ERR_MESSAGE_TOO_LARGE for a
- * record larger than INPUT_RECORD_BYTES_MAX, or -BUS_ERR_NO_MEMORY. Blocks: until input is
- * available.
+ * record that exceeds the limit, or -BUS_ERR_NO_MEMORY. Blocks: until input is available, and for
+ * the update of a limit that is exceeded.
  */
 int input_fill(struct input *input);
 

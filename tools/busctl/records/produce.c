@@ -319,6 +319,9 @@ run_producer(struct ctl *ctl, struct produce *produce, char **arguments)
         code = ctl_fail_bus(ctl, rc, arguments[0]);
     } else {
         produce->producer = producer;
+        produce->limit = record_limit_make(bus, produce->config, arguments[0]);
+        if (produce->is_json)
+            produce->limit.expansion = strlen("\\u0000");
         code = send_all(ctl, produce, arguments + 1);
     }
 

@@ -5,6 +5,7 @@
 #define BUSCTL_RECORDS_PRODUCE_H
 
 #include "busctl/cli/context.h"
+#include "busctl/cli/record_limit.h"
 #include "busctl/output/progress.h"
 #include "busctl/records/delivery_count.h"
 #include "text/later.h"
@@ -39,6 +40,7 @@ struct produce {
 
     struct bus_producer *producer; /* borrowed */
     struct bus_topic *topic;       /* borrowed */
+    struct record_limit limit;
 
     /* Progress. */
     const char *path; /* the file being read; borrowed */
@@ -64,7 +66,7 @@ int produce_file(struct ctl *ctl, struct produce *produce, int fd);
  */
 int produce_check_file(struct ctl *ctl, struct produce *produce, int fd);
 
-enum { PRODUCE_SKIP = 1 }; /* the line is the marker of a transaction, and not a record */
+enum { PRODUCE_SKIP = 1 }; /* the line is not a record, but the marker of a transaction or blank */
 
 /**
  * Parses a line of `consume -J` into `message`. The `extra_count` headers at `extra` are borrowed,

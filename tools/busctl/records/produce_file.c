@@ -5,6 +5,7 @@
 #include "busctl/cli/interrupt.h"
 #include "busctl/records/input.h"
 #include "busctl/records/produce.h"
+#include "text/encoding.h"
 
 #include <poll.h>
 #include <stdlib.h>
@@ -128,18 +129,54 @@ make_job(const struct produce *produce, struct run *run, struct bus_message *mes
     return rc;
 }
 
+/**
+ * Removes what Windows and spreadsheets add to a text: the byte-order mark at its start, and the CR
+ * before each newline. Returns 0, PRODUCE_SKIP if the input has only the mark, or INVALID_FORMAT.
+ */
+static int
+trim_text(const struct produce *produce, const struct run *run, const char **record, size_t *size)
+{
+    int mark_size = run->number == 1 ? encoding_skip_mark(*record, *size) : 0;
+    if (mark_size < 0)
+        return mark_size;
+    *record += mark_size;
+    *size -= (size_t)mark_size;
+
+    bool has_delimiter = !run->input.is_exhausted;
+    if (*size == 0)
+        return has_delimiter ? 0 : PRODUCE_SKIP;
+
+    /* With -D, the user has said what ends a record, and a binary value may end with a CR. */
+    if (has_delimiter && !produce->has_separator && (*record)[*size - 1] == '\r')
+        (*size)--;
+    return 0;
+}
+
+/** Fills in a message. Returns 0, PRODUCE_SKIP, or an error if the record is invalid. */
+static int
+parse_record(struct produce *produce, const struct run *run, const char *record, size_t size,
+    struct bus_message *message)
+{
+    bool is_text = produce->is_json || produce->key_delimiter;
+    int rc = is_text ? trim_text(produce, run, &record, &size) : 0;
+    if (rc != 0)
+        return rc;
+
+    if (!produce->is_json)
+        return parse_plain(produce, run, record, size, message);
+    if (is_blank(record, size))
+        return PRODUCE_SKIP;
+    return produce_parse_json(record, size, produce->headers, produce->header_count, message);
+}
+
 /** Parses a record and adds it to the messages. Returns 0, or an error if it is invalid. */
 static int
 collect(struct produce *produce, struct run *run, const char *record, size_t size)
 {
     struct bus_message *message = &run->messages[run->count];
     run->numbers[run->count] = ++run->number;
-    if (produce->is_json && is_blank(record, size))
-        return 0;
 
-    int rc = produce->is_json ? produce_parse_json(
-                                    record, size, produce->headers, produce->header_count, message)
-                              : parse_plain(produce, run, record, size, message);
+    int rc = parse_record(produce, run, record, size, message);
     if (rc == PRODUCE_SKIP)
         return 0;
     if (rc == 0 && run->ids)
@@ -237,7 +274,8 @@ read_file(struct ctl *ctl, struct produce *produce, int fd, bool only_checks)
     struct run run = {.only_checks = only_checks};
     if (produce_is_later(produce) && !(run.ids = calloc(MESSAGES_MAX, sizeof *run.ids)))
         return ctl_no_memory(ctl);
-    if (input_init(&run.input, fd, produce->separator, produce->separator_size) < 0) {
+    if (input_init(&run.input, fd, produce->separator, produce->separator_size, &produce->limit) <
+        0) {
         free(run.ids);
         return ctl_no_memory(ctl);
     }

@@ -4,8 +4,10 @@
 #include "base/err.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/interrupt.h"
+#include "busctl/cli/record_limit.h"
 #include "busctl/records/handler.h"
 #include "busctl/records/lines.h"
+#include "text/service_topic.h"
 
 #include <errno.h>
 #include <string.h>
@@ -21,6 +23,8 @@ struct server {
     struct lines_options lines;
     struct bus_responder *responder;
     struct bus_consumer *consumer;
+    char reply_topic[REPLY_TOPIC_BYTES_MAX];
+    struct record_limit limit; /* for the output of the command */
 };
 
 static const struct opt_def options[] = {
@@ -75,7 +79,11 @@ static int
 reply_by_command(const struct server *server, const struct bus_record *request)
 {
     struct handler_output output;
-    int rc = handler_capture(server->command, server->consumer, request, &output);
+    int rc =
+        handler_capture(server->command, server->consumer, request, server->limit.bytes, &output);
+    if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
+        return err_hint(rc, "for larger replies in topic %s, raise %s, and restart the server",
+            server->reply_topic, server->limit.setting);
     if (rc < 0)
         return rc;
 
@@ -102,9 +110,14 @@ serve_one(const struct ctl *ctl, const struct server *server, const struct bus_r
 }
 
 static int
-serve(struct ctl *ctl, struct server *server)
+serve(struct ctl *ctl, struct bus *bus, struct server *server)
 {
-    int rc = 0;
+    /* Query the limit in advance, because a command would go on writing during the query. */
+    int rc = service_get_reply_topic(server->service, server->reply_topic);
+    server->limit = record_limit_make(bus, server->config, server->reply_topic);
+    if (rc == 0 && *server->command)
+        record_limit_update(&server->limit);
+
     interrupt_catch(server->consumer);
     ctl_note(ctl, "serving %s", server->service);
 
@@ -145,7 +158,7 @@ open_and_serve(struct ctl *ctl, struct server *server)
                                   .concurrency = server->lines.concurrency,
                                   .count = server->count});
     else if (rc == 0)
-        rc = serve(ctl, server);
+        rc = serve(ctl, bus, server);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, server->service);
 

@@ -80,10 +80,10 @@ send_one(struct ctl *ctl, const struct request *request, const char *value, size
 }
 
 static int
-send_input(struct ctl *ctl, const struct request *request)
+send_input(struct ctl *ctl, const struct request *request, struct record_limit *limit)
 {
     struct input input;
-    if (input_init(&input, STDIN_FILENO, "\n", !request->is_whole) < 0)
+    if (input_init(&input, STDIN_FILENO, "\n", !request->is_whole, limit) < 0)
         return ctl_no_memory(ctl);
 
     int code = CTL_OK, status;
@@ -108,11 +108,12 @@ send_all(struct ctl *ctl, struct request *request, char **arguments)
     if (code != CTL_OK)
         return code;
 
+    struct record_limit limit = record_limit_make(bus, request->config, arguments[0]);
     int rc = bus_requester_open(bus, arguments[0], request->config, &request->requester);
     if (rc < 0)
         code = ctl_fail_bus(ctl, rc, arguments[0]);
     else if (!arguments[1])
-        code = send_input(ctl, request);
+        code = send_input(ctl, request, &limit);
     for (char **value = arguments + 1; *value && code == CTL_OK; value++)
         code = send_one(ctl, request, *value, strlen(*value));
 

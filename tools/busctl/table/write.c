@@ -67,8 +67,10 @@ put_value(const struct table_session *session, const char *value, size_t size)
 static int
 put_input(const struct table_session *session)
 {
+    struct record_limit limit =
+        record_limit_make(session->ctl->bus, session->config, session->name);
     struct input input;
-    if (input_init(&input, STDIN_FILENO, "", 0) < 0)
+    if (input_init(&input, STDIN_FILENO, "", 0, &limit) < 0)
         return ctl_no_memory(session->ctl);
 
     char *value = NULL;
