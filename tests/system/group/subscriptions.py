@@ -3,7 +3,9 @@
 offset resets, log messages and counters."""
 
 import re
+import resource
 import signal
+import subprocess
 
 import harness
 import pytest
@@ -87,6 +89,47 @@ def test_one_syntax(bus):
         for command in (f"subscribe {pattern}", f"assign {pattern} 0 0"):
             one.expect_error(command, "INVALID_ARGUMENT", "invalid topic pattern")
     one.end()
+
+
+COSTLY_PATTERNS = {
+    "^((a{1,1000}){1,1000}){1,1000}": "2,000 operators",
+    "^a{0,4000}": "2,000 operators",
+    "^a{99999999999999999999}": "2,000 operators",
+    "^" + "a|" * 9000 + "a": "2,000 operators",
+    "^" + "(" * 30000 + "a" + ")" * 30000: "2,000 operators",
+    "^" + "(" * 25 + "a" + ")+" * 25: "2,000 operators",
+    "^(" + "a" * 30000 + "){500}": "100,000 characters",
+    "^" + "(a?)*" * 30: "two ways",
+    "^" + "(^|$)" * 60: "two ways",
+    "^(a?){0,250}": "two ways",
+}
+
+
+def test_cost_of_patterns(bus):
+    """A pattern that would take gigabytes or minutes is rejected, and a long list of names is not."""
+
+    def limit_memory():
+        if not harness.SANITIZED:  # whose shadow memory counts as data
+            resource.setrlimit(resource.RLIMIT_DATA, (300 << 20,) * 2)
+
+    def consume(pattern):
+        return subprocess.run(
+            [harness.BUILD / "tools/busctl/busctl", "consume", "-e", pattern],
+            env=bus.environment(),
+            preexec_fn=limit_memory,
+            capture_output=True,
+            text=True,
+            check=False,
+        )
+
+    create_topic(bus, "cost499", records=1)
+    for pattern, reason in COSTLY_PATTERNS.items():
+        harness.expect_failure(consume(pattern), 2, "invalid topic pattern", reason)
+
+    names = "|".join(f"^cost{number}$" for number in range(500))
+    for pattern in names, r"^[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$":
+        done = consume(pattern)
+        assert (done.returncode, done.stdout.count("\n")) == (0, 1), done
 
 
 def test_busctl_takes_patterns(bus):

@@ -1,0 +1,104 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The cost of compiling a pattern; see pattern_cost.h.
+ */
+#include "text/pattern_cost.h"
+
+#include "base/math.h"
+
+#include <stdlib.h>
+
+static void
+open_group(struct pattern_cost *cost, struct pattern_group *group)
+{
+    *group = (struct pattern_group){
+        .before = cost->total, .can_start_be_empty = true, .can_last_be_empty = true};
+    cost->group = group;
+}
+
+void
+pattern_cost_init(struct pattern_cost *cost, struct pattern_group *groups)
+{
+    *cost = (struct pattern_cost){0};
+    open_group(cost, groups);
+}
+
+static void
+end_alternative(struct pattern_cost *cost)
+{
+    struct pattern_group *group = cost->group;
+    bool can_be_empty = group->can_start_be_empty && group->can_last_be_empty;
+
+    cost->total.operators++;
+    cost->total.ambiguities += can_be_empty && group->has_empty_alternative;
+    group->has_empty_alternative |= can_be_empty;
+    group->can_start_be_empty = group->can_last_be_empty = true;
+}
+
+void
+pattern_cost_add(struct pattern_cost *cost, char c)
+{
+    struct pattern_group *group = cost->group;
+    if (c == '|' || c == ')') {
+        end_alternative(cost);
+        if (c == ')') {
+            cost->before_last = group->before;
+            cost->group--;
+            cost->group->can_last_be_empty = group->has_empty_alternative;
+        }
+        return;
+    }
+
+    bool is_anchor = c == '^' || c == '$';
+    cost->before_last = cost->total;
+    group->can_start_be_empty &= group->can_last_be_empty;
+    group->can_last_be_empty = is_anchor;
+
+    if (c == '(')
+        open_group(cost, group + 1);
+    if (c == '(' || is_anchor)
+        cost->total.operators++;
+    else
+        cost->total.characters++;
+}
+
+static void
+multiply(int64_t *total, int64_t before_last, int64_t copies)
+{
+    *total += (*total - before_last) * (copies - 1);
+}
+
+void
+pattern_cost_repeat(struct pattern_cost *cost, const char *text)
+{
+    /* The counts are capped, so that no product overflows before it is checked. */
+    int64_t min = *text == '+', copies = min + 1;
+    if (*text == '{') {
+        char *end;
+        copies = min = min_i64(strtoll(text + 1, &end, 10), PATTERN_CHARACTERS_MAX);
+        if (*end == ',')
+            copies = max_i64(min + 1, min_i64(strtoll(end + 1, NULL, 10), PATTERN_CHARACTERS_MAX));
+    }
+
+    struct pattern_counts *total = &cost->total;
+    total->operators++;
+    total->ambiguities += cost->group->can_last_be_empty;
+    cost->group->can_last_be_empty |= min == 0;
+
+    /* Even the element before {0} is compiled once. */
+    copies = max_i64(copies, 1);
+    multiply(&total->characters, cost->before_last.characters, copies);
+    multiply(&total->operators, cost->before_last.operators, copies);
+    multiply(&total->ambiguities, cost->before_last.ambiguities, copies);
+}
+
+const char *
+pattern_cost_check(const struct pattern_cost *cost)
+{
+    if (cost->total.characters > PATTERN_CHARACTERS_MAX ||
+        cost->total.operators > PATTERN_OPERATORS_MAX)
+        return "with its repetitions written out, it exceeds 2,000 operators or 100,000 "
+               "characters: use * or + for a count, or use several patterns";
+    if (cost->total.ambiguities > PATTERN_AMBIGUITIES_MAX)
+        return "more than 10 parts can match nothing in two ways, like (a?)*: simplify them";
+    return NULL;
+}
