@@ -6,11 +6,15 @@
 #define PRODUCER_WRITER_LIMITS_H
 
 #include <stdbool.h>
+#include <stddef.h>
 #include <stdint.h>
 
 struct partition_writer;
 
-enum { REQUEST_OVERHEAD_BYTES = 1024 }; /* allowance for the rest of a Produce request */
+enum {
+    REQUEST_OVERHEAD_BYTES = 1024, /* allowance for the rest of a Produce request */
+    REQUEST_LIMIT_MIN = 65536,     /* minimum of socket.request.max.bytes */
+};
 
 /** Protected by the writer lock. */
 struct writer_limits {
@@ -62,6 +66,12 @@ void writer_mark_all_limits_stale(struct partition_writer *writer);
  * Writer lock held. Blocks: for the response.
  */
 int writer_fetch_max_request(struct partition_writer *writer);
+
+/**
+ * Checks the size of a compressed record before its compression, as busd does for the records that
+ * it receives. Returns 0 or MESSAGE_TOO_LARGE. Writer lock held. Blocks: for a response of busd.
+ */
+int writer_check_unpacked_size(struct partition_writer *writer, size_t bytes);
 
 /**
  * Returns true if the currently mapped log requires keys. It may not be the log that was mapped

@@ -438,6 +438,7 @@ def test_level_and_size_limit():
         "consume", "-e", "-X", f"max.unpacked.batch.bytes={limit}", topic, check=False
     )
     expect_failure(done, 1, topic, f"decompress to more than {limit} bytes")
+    assert "max.unpacked.batch.bytes" in done.stderr and "corrupt" not in done.stderr, done
     assert bus.busctl("consume", "-e", topic).stdout == text
 
 

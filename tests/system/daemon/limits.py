@@ -190,6 +190,22 @@ def test_large_requests():
         expect_healthy(bus, bus.busd.pid)
 
 
+@pytest.mark.parametrize("direct", ["never", "auto"])
+def test_unpacked_size(direct):
+    """A compressed record is limited by its size before compression, with direct={direct}."""
+    with start_bus(**{"socket.request.max.bytes": 100000}) as bus:
+        bus.busctl("topic", "create", "packed")
+        produce = ("produce", "-X", f"direct={direct}", "-X", "compression.type=zstd", "packed")
+        fits, exceeds = "x" * 99900 + "\n", "y" * 100000 + "\n"
+        bus.busctl(*produce, stdin=fits)
+        done = bus.busctl(*produce, stdin=exceeds, check=False)
+        expect_failure(done, 1, "packed-0", "100000", "socket.request.max.bytes")
+
+        bus.busctl("config", "set", "socket.request.max.bytes=200000")
+        bus.busctl(*produce, stdin=exceeds)
+        assert bus.busctl("consume", "-e", "packed").stdout == fits + exceeds
+
+
 def test_lowered_request_limit():
     """The request size limit is lowered by a restart.
 
