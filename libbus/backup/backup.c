@@ -31,11 +31,11 @@
 #include "base/programs.h"
 #include "client/list_offsets.h"
 #include "client/router.h"
+#include "datadir/cleaner_file.h"
 #include "protocol/stored.h"
 #include "protocol/wire.h"
 #include "record/batch.h"
 #include "record/crc32c.h"
-#include "record/text_crc.h"
 #include "text/later.h"
 
 #include <bus/cluster.h>
@@ -211,11 +211,12 @@ finish_log(struct copy *copy)
     /* Offsets are missing from the copy. Declare the log as rewritten by the cleaner up to its end,
      * so that the restored busd accepts the gaps. */
     struct backup_file file;
-    char text[64];
-    snprintf(text, sizeof text, "0\nclean 0\nrewritten %" PRId64 "\n", end);
-    rc = create_file(copy, "cleaner-checkpoint", &file);
+    struct cleaner_file state = CLEANER_FILE_EMPTY;
+    char text[CLEANER_FILE_BYTES];
+    state.rewritten = end;
+    rc = create_file(copy, CLEANER_FILE_NAME, &file);
     if (rc == 0)
-        rc = backup_file_write(&file, text, text_crc_append(text, sizeof text));
+        rc = backup_file_write(&file, text, cleaner_file_format(&state, text));
     return finish_file(copy->backup, &file, rc);
 }
 

@@ -14,8 +14,9 @@
 #include "base/hex.h"
 #include "base/math.h"
 #include "base/trusted_path.h"
+#include "datadir/cleaner_file.h"
+#include "datadir/format_file.h"
 #include "record/crc32c.h"
-#include "text/stored_text.h"
 
 #include <bus/cluster.h>
 #include <errno.h>
@@ -228,7 +229,7 @@ is_log_file(const char *name)
 
     if (segment_end > 0)
         return name[segment_end] == '\0';
-    return strcmp(name + file, "cleaner-checkpoint") == 0 || strcmp(name + file, BACKUP_AGES) == 0;
+    return strcmp(name + file, CLEANER_FILE_NAME) == 0 || strcmp(name + file, BACKUP_AGES) == 0;
 }
 
 static int
@@ -385,15 +386,9 @@ write_meta(struct restore *restore, const void *text, size_t bytes)
 static int
 write_format(struct restore *restore)
 {
-    uint8_t instance[ID_BYTES];
-    if (getrandom(instance, sizeof instance, 0) != (ssize_t)sizeof instance)
-        return err_sys(errno, "getrandom");
-
-    char hex[HEX_BYTES(ID_BYTES)], text[128];
-    snprintf(text, sizeof text, "shmbus-data %d\ninstance %s\n", STORED_DIRECTORY_VERSION,
-        hex_format(hex, instance, ID_BYTES));
-
-    return backup_replace_file(&restore->target, "format", text, strlen(text));
+    char text[FORMAT_FILE_BYTES];
+    int rc = format_file_generate(text);
+    return rc < 0 ? rc : backup_replace_file(&restore->target, "format", text, strlen(text));
 }
 
 /** Returns about how many bytes the files in the manifest will occupy in the data directory. */

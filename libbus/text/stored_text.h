@@ -13,9 +13,6 @@
 
 #include <stdint.h>
 
-/** The version in <data>/format that bus_restore() writes, and that `log verify` accepts. */
-enum { STORED_DIRECTORY_VERSION = 3 };
-
 /**
  * Checks the version of untrusted text, which the error calls `what`. Returns 0, CORRUPT_MESSAGE if
  * it has no version, or DATA_VERSION if that is above `supported`. After DATA_VERSION, the caller

@@ -89,7 +89,7 @@ tests_fuzz_fuzz_http_SOURCES = tests/fuzz/fuzz_http.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_index_CPPFLAGS = $(FUZZ_CPPFLAGS)
 tests_fuzz_fuzz_index_LDFLAGS = $(FUZZ_LINK_FLAGS)
-tests_fuzz_fuzz_index_LDADD = $(LIBBUSD) libshm.la librecord.la libbase.la
+tests_fuzz_fuzz_index_LDADD = $(LIBBUSD) libdatadir.la libshm.la libprotocol.la librecord.la libbase.la
 tests_fuzz_fuzz_index_SOURCES = tests/fuzz/fuzz_index.c $(FUZZ_DRIVER)
 
 tests_fuzz_fuzz_peer_CPPFLAGS = $(FUZZ_CPPFLAGS)

@@ -23,7 +23,7 @@ BEGIN {
     layer_of(-1, "libbus/bus")
     layer_of(0, "libbus/base")
     layer_of(1, "libbus/record libbus/protocol libbus/process libbus/text")
-    layer_of(2, "libbus/shm libbus/group")
+    layer_of(2, "libbus/shm libbus/group libbus/datadir")
     layer_of(3, "libbus/client")
     layer_of(4, "libbus/reader")
     layer_of(4.5, "libbus/admin libbus/service")

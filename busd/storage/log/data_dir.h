@@ -11,10 +11,7 @@
 #include <stddef.h>
 #include <stdint.h>
 
-enum {
-    STORAGE_ID_BYTES = 16,   /* size of a topic id or instance id */
-    DATA_FORMAT_VERSION = 3, /* stored in <data>/format; 1 and 2 were never released */
-};
+enum { STORAGE_ID_BYTES = 16 }; /* size of a topic id or instance id */
 
 struct log;
 struct log_manager;

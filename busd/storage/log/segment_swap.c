@@ -1,14 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Atomically replaces segments with their compacted version. The compaction state is stored in the
- * file cleaner-checkpoint:
- *
- *     0                                     version
- *     clean <offset>                        the log is compacted up to this offset
- *     rewritten <offset>                    segments below may have been rewritten
- *     left <offset>                         the oldest skipped segment, if any
- *     swap <base> <end offset> <bytes>      a swap is in progress
- *     purged <offset>                       tombstones and markers below may have been removed
- *     <8 hex digits>                        the CRC of the other lines
+ * file cleaner-checkpoint; see datadir/cleaner_file.h.
  *
  * A swap commits when a checkpoint with its "swap" line is in place. After a crash, recovery
  * deletes the new segment of an uncommitted swap and completes a committed one.
@@ -30,8 +22,7 @@
 #include "base/lock_check.h"
 #include "base/math.h"
 #include "base/trace.h"
-#include "protocol/stored.h"
-#include "record/text_crc.h"
+#include "datadir/cleaner_file.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/reader.h"
 #include "storage/log/checkpoint.h"
@@ -53,10 +44,6 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
-static const char file_name[] = "cleaner-checkpoint";
-
-enum { FILE_VERSION = 0, TEXT_BYTES = 1024 };
-
 struct cleaner_state *
 cleaner_state_new(void)
 {
@@ -68,40 +55,6 @@ cleaner_state_new(void)
 
 /* ---- the checkpoint file --------------------------------------------------------------------- */
 
-static bool
-parse_checkpoint(struct log *log, const char *text)
-{
-    struct cleaner_state *state = log->cleaner;
-    int version, used = 0;
-    if (sscanf(text, "%d clean %" SCNd64 " rewritten %" SCNd64 "%n", &version, &state->clean_offset,
-            &log->rewritten_offset, &used) != 3 ||
-        version != FILE_VERSION || state->clean_offset < 0 || log->rewritten_offset < 0)
-        return false;
-
-    /* The remaining lines are optional. */
-    int more = 0;
-    if (sscanf(text + used, " left %" SCNd64 "%n", &state->skipped_offset, &more) == 1)
-        used += more;
-
-    struct segment_swap swap;
-    if (sscanf(text + used, " swap %" SCNd64 " %" SCNd64 " %" SCNd64, &swap.base_offset,
-            &swap.end_offset, &swap.bytes) == 3 &&
-        swap.base_offset >= 0 && swap.end_offset > swap.base_offset && swap.bytes >= 0)
-        state->swap = swap;
-
-    const char *purged = strstr(text, "purged");
-    if (purged && sscanf(purged, "purged %" SCNd64, &state->purged.offset) != 1)
-        return false;
-    return true;
-}
-
-static int
-check_version(const char *path, const char *text)
-{
-    long version = strtol(text, NULL, 10);
-    return version > FILE_VERSION ? stored_fail_too_new(path, version, FILE_VERSION) : 0;
-}
-
 int
 cleaner_state_load(struct log *log)
 {
@@ -109,14 +62,10 @@ cleaner_state_load(struct log *log)
     MUST_HOLD(&log->mutex);
 
     struct cleaner_state *state = log->cleaner;
-    char text[TEXT_BYTES] = {0};
-    char *path = files_path(log->dir, file_name);
+    char text[CLEANER_FILE_BYTES] = {0};
+    char *path = files_path(log->dir, CLEANER_FILE_NAME);
     if (!path)
         return err_no_memory();
-
-    state->clean_offset = log->rewritten_offset = 0;
-    state->swap.base_offset = state->skipped_offset = state->purged.offset = -1;
-    state->purge_limit = INT64_MAX;
 
     int fd = open(path, O_RDONLY | O_CLOEXEC);
     int rc = fd < 0 && errno != ENOENT ? err_sys(errno, "cannot open %s", path) : 0;
@@ -125,18 +74,23 @@ cleaner_state_load(struct log *log)
     if (fd >= 0)
         close(fd);
 
-    bool is_intact = text_crc_strip(text);
-    if (rc == 0 && is_intact)
-        rc = check_version(path, text);
-
-    /* Without the file's contents, assume that nothing is clean, and that gaps can be anywhere. A
-     * missing file is different: it is normal for a log that has never been compacted. */
-    if (rc == 0 && fd >= 0 && !(is_intact && parse_checkpoint(log, text))) {
+    /* A missing file is normal for a log that has never been compacted. */
+    struct cleaner_file file = CLEANER_FILE_EMPTY;
+    if (rc == 0 && fd >= 0)
+        rc = cleaner_file_parse(text, path, &file);
+    if (rc == -BUS_ERR_INVALID_FORMAT) {
         trace(TRACE_WARNING, "%s is corrupt; the log will be compacted again from the beginning",
             path);
-        state->clean_offset = 0;
-        log->rewritten_offset = INT64_MAX;
+        rc = 0;
     }
+
+    log->rewritten_offset = file.rewritten;
+    state->clean_offset = file.clean;
+    state->skipped_offset = file.left;
+    state->swap = (struct segment_swap){
+        .base_offset = file.swap_base, .end_offset = file.swap_end, .bytes = file.swap_bytes};
+    state->purged.offset = file.purged;
+    state->purge_limit = INT64_MAX;
     free(path);
     return rc;
 }
@@ -158,7 +112,7 @@ cleaner_state_finish_load(struct log *log)
 static int
 replace_file(struct log *log, const char *text)
 {
-    char *path = files_path(log->dir, file_name);
+    char *path = files_path(log->dir, CLEANER_FILE_NAME);
     enum file_sync sync = log->in_memory ? FILE_SYNC_NONE : FILE_SYNC_CONTENT;
     int rc = path ? file_replace(path, text, strlen(text), sync) : err_no_memory();
     free(path);
@@ -169,22 +123,16 @@ static int
 write_checkpoint(struct log *log, int64_t rewritten_offset)
 {
     const struct cleaner_state *state = log->cleaner;
-    const struct segment_swap *swap = &state->swap;
-    char text[TEXT_BYTES];
-    int n = snprintf(text, sizeof text, "%d\nclean %" PRId64 "\nrewritten %" PRId64 "\n",
-        FILE_VERSION, state->clean_offset, rewritten_offset);
+    const struct cleaner_file file = {.clean = state->clean_offset,
+        .rewritten = rewritten_offset,
+        .left = state->skipped_offset,
+        .swap_base = state->swap.base_offset,
+        .swap_end = state->swap.end_offset,
+        .swap_bytes = state->swap.bytes,
+        .purged = state->purged.offset};
 
-    if (state->skipped_offset >= 0)
-        n += snprintf(
-            text + n, sizeof text - (size_t)n, "left %" PRId64 "\n", state->skipped_offset);
-    if (swap->base_offset >= 0)
-        n += snprintf(text + n, sizeof text - (size_t)n,
-            "swap %" PRId64 " %" PRId64 " %" PRId64 "\n", swap->base_offset, swap->end_offset,
-            swap->bytes);
-    if (state->purged.offset >= 0)
-        snprintf(text + n, sizeof text - (size_t)n, "purged %" PRId64 "\n", state->purged.offset);
-
-    text_crc_append(text, sizeof text);
+    char text[CLEANER_FILE_BYTES];
+    cleaner_file_format(&file, text);
     return replace_file(log, text);
 }
 

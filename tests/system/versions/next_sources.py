@@ -70,12 +70,6 @@ EDITS = {
         "size_t peers =": """
             if (from[0] > FORMAT_VERSION) { MUST(from[--log->value.length] == NEW_FIELD); } @""",
     },
-    "busd/storage/log/segment_swap.c": {
-        "FILE_VERSION, state->clean_offset": "WRITES_NEW + @",
-        "text_crc_append(": r'if (WRITES_NEW) { strcat(text, "more 1\n"); } @',
-        "> FILE_VERSION": "@ + 1",
-        "!= FILE_VERSION": r'@ + (strstr(text, "more 1\n") ? 1 : 0)',
-    },
     "busd/storage/manager/clock_monitor.c": {
         ".version = FILE_VERSION": "@ + WRITES_NEW",
         "return text_crc_append(": r"""
@@ -91,6 +85,13 @@ EDITS = {
                 MUST(take_field(&p) == NEW_FIELD);
                 bytes -= NUMBER_BYTES;
             } else @""",
+    },
+    "libbus/datadir/cleaner_file.c": {
+        "FILE_VERSION, file->clean": "WRITES_NEW + @",
+        "return text_crc_append(": r'if (WRITES_NEW) { strcat(text, "more 1\n"); } @',
+        "> FILE_VERSION": "@ + 1",
+        "== FILE_VERSION": r'@ + (strstr(text, "more 1\n") ? 1 : 0)',
+        "return *at ==": '(void)parse_field(&at, "more", &(int64_t){0}); @',
     },
 }
 

@@ -92,8 +92,7 @@ by_base(const void *a, const void *b)
 
 /** Returns true if a swap interrupted by a crash had already installed its new segment. */
 static bool
-is_swapped(
-    const struct segment_entry *files, size_t count, const struct cleaner_checkpoint *checkpoint)
+is_swapped(const struct segment_entry *files, size_t count, const struct cleaner_file *checkpoint)
 {
     for (size_t i = 0; i < count && checkpoint->swap_base >= 0; i++)
         if (files[i].base == checkpoint->swap_base && files[i].size == checkpoint->swap_bytes)
@@ -107,7 +106,7 @@ is_swapped(
 static size_t
 drop_replaced(struct segment_entry *files, size_t count)
 {
-    struct cleaner_checkpoint checkpoint;
+    struct cleaner_file checkpoint;
     if (cleaner_checkpoint_read(files[0].path, &checkpoint) < 0 ||
         !is_swapped(files, count, &checkpoint))
         return count;

@@ -71,7 +71,7 @@ report_problem(struct segment_check *check, int64_t offset, const char *problem)
 static void
 read_checkpoint(struct segment_check *check)
 {
-    struct cleaner_checkpoint file;
+    struct cleaner_file file;
     int rc = cleaner_checkpoint_read(check->file->path, &file);
     check->rewritten = file.rewritten;
 

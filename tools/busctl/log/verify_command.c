@@ -4,7 +4,7 @@
 #include "busctl/cli/command.h"
 #include "busctl/log/index_file.h"
 #include "busctl/log/verify.h"
-#include "text/stored_text.h"
+#include "datadir/format_file.h"
 
 #include <libgen.h>
 #include <stdio.h>
@@ -57,11 +57,10 @@ read_directory_version(const char *path)
     if (!file)
         return 0;
 
-    int version;
-    if (fscanf(file, "shmbus-data %9d", &version) != 1)
-        version = 0;
+    char text[FORMAT_FILE_BYTES];
+    text[fread(text, 1, sizeof text - 1, file)] = '\0';
     fclose(file);
-    return version;
+    return format_file_parse(text).version;
 }
 
 /**
@@ -90,11 +89,11 @@ verify_path(struct ctl *ctl, struct verify *verify, const char *path)
 
     /* The sound files of another version could be reported as corrupt. */
     int version = read_directory_version(path);
-    if (version != 0 && version != STORED_DIRECTORY_VERSION)
+    if (version != 0 && version != DATA_FORMAT_VERSION)
         return ctl_fail(ctl,
             "%s has format version %d, but this program reads only version %d: verify it with the "
             "version of shmbus that wrote it",
-            path, version, STORED_DIRECTORY_VERSION);
+            path, version, DATA_FORMAT_VERSION);
 
     if (segment_list_init(&list, find_segments(path, segment)) < 0)
         code = ctl_fail(ctl, "%s", bus_error());

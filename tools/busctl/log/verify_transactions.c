@@ -172,7 +172,7 @@ static int
 open_index(struct ctl *ctl, struct txn_check *check, const struct segment_entry *first)
 {
     struct index_file checkpoint;
-    struct cleaner_checkpoint cleaner;
+    struct cleaner_file cleaner;
     int rc = read_sibling(first, "transaction-checkpoint", &checkpoint);
     if (rc == INDEX_FILE_READ)
         rc = check_checkpoint(ctl, &checkpoint);
