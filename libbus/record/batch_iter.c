@@ -38,8 +38,11 @@ begin_records(struct batch_iter *it, const uint8_t *records, size_t records_byte
             codec_name(batch_codec(h)));
 
     int rc = decompress(batch_codec(h), records, records_bytes, decompressed_max, scratch);
-    if (rc == -BUS_ERR_MESSAGE_TOO_LARGE)
-        rc = -BUS_ERR_CORRUPT_MESSAGE; /* a reader treats this as corruption */
+    if (rc == -BUS_ERR_MESSAGE_TOO_LARGE) /* a reader treats this as corruption */
+        rc = err_set(BUS_ERR_CORRUPT_MESSAGE,
+            "the records decompress to more than %zu bytes; if they are that large, raise the "
+            "consumer's max.unpacked.batch.bytes",
+            decompressed_max);
     if (rc < 0)
         return err_prefix(rc, "batch");
 

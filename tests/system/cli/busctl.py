@@ -437,8 +437,7 @@ def test_level_and_size_limit():
     done = bus.busctl(
         "consume", "-e", "-X", f"max.unpacked.batch.bytes={limit}", topic, check=False
     )
-    expect_failure(done, 1, topic, f"decompress to more than {limit} bytes")
-    assert "max.unpacked.batch.bytes" in done.stderr and "corrupt" not in done.stderr, done
+    expect_failure(done, 1, topic, f"decompress to more than {limit} bytes", "max.unpacked.batch")
     assert bus.busctl("consume", "-e", topic).stdout == text
 
 

@@ -115,7 +115,7 @@ def test_cost_of_patterns(bus):
     def consume(pattern):
         return subprocess.run(
             [harness.BUILD / "tools/busctl/busctl", "consume", "-e", pattern],
-            env=bus.environment(),
+            env={**bus.environment(), "BUS_SOCKET": str(bus.socket)},
             preexec_fn=limit_memory,
             capture_output=True,
             text=True,
