@@ -24,9 +24,11 @@ EXTRA_DIST += \
 	tests/bench/bench_start.py \
 	tests/bench/compare/cases.py \
 	tests/bench/compare/client.py \
+	tests/bench/compare/commands.py \
 	tests/bench/compare/device.py \
 	tests/bench/compare/plots.py \
 	tests/bench/compare/processes.py \
+	tests/bench/compare/pubsub.py \
 	tests/bench/compare/report.py \
 	tests/bench/compare/run.py \
 	tests/bench/compare/worker.js

@@ -33,13 +33,14 @@ class Column:
 @dataclasses.dataclass(frozen=True)
 class Case:
     subject: str
-    language: str  # client.c measures C, and client.py the others
-    workload: str  # see client.c, client.py and device.py
+    language: str  # client.c measures C, commands.py the shell, and Python the others
+    workload: str  # see those files, pubsub.py and device.py
     number: int
     columns: tuple  # the first is shmbus with its default settings
     rate: str = ""  # the label of the row with the rate, if there is one
     times: str = ""  # the label of the row with the p50 and the p99, if there is one
     caller_host: int = 0  # in a cluster, where the server is on host 0
+    value_bytes: int = 100
 
     @property
     def name(self):
@@ -123,6 +124,30 @@ CLUSTERS = (
     Column("NATS", "nats", MEMORY),
 )
 TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[-2:])
+PUBSUB = (*shmbus_columns(MEMORY)[:2], Column("ZeroMQ", "zeromq", MEMORY))
+PUTS = (Column("shmbus", "shmbus", FLUSHED), Column("Redis", "redis", FLUSHED))
+CONSUMERS = (Column("shmbus", "shmbus", FLUSHED), Column("kcat", "kcat", FLUSHED))
+PRODUCERS = (Column("shmbus", "shmbus", FLUSHED), Column("shmbus, plain lines", "lines", FLUSHED))
+
+SIZES = {"100 B": 100, "64 KiB": 64 << 10, "4 MiB": 4 << 20}
+
+
+def at_each_size(subject, language, workload, number, columns, rate="", times=""):
+    """Returns a case for each size, which is appended to its label."""
+    return tuple(
+        Case(
+            subject,
+            language,
+            workload,
+            number,
+            columns,
+            rate and f"{rate}, {size}",
+            times and f"{times}, {size}",
+            value_bytes=value_bytes,
+        )
+        for size, value_bytes in SIZES.items()
+    )
+
 
 CASES = (
     Case("device", "C", "device", 1, DEVICE, times="delay"),
@@ -133,6 +158,10 @@ CASES = (
     Case("streams", "C", "latency", 200_000, LATENCY, times="delay at 200,000/s"),
     Case("streams", "Python", "latency", 1000, without_nats(LATENCY), times="delay at 1,000/s"),
     Case("streams", "C", "spin", 1, LATENCY[:1], times="round trip, spinning"),
+    *at_each_size("pubsub", "Python", "publish", 0, PUBSUB, rate="highest rate"),
+    *at_each_size("pubsub", "asyncio", "publish-async", 0, PUBSUB, rate="highest rate"),
+    *at_each_size("pubsub", "Python", "publish", 1000, PUBSUB, times="delay"),
+    *at_each_size("pubsub", "asyncio", "publish-async", 1000, PUBSUB, times="delay"),
     Case("lossless", "C", "lossless", 1000, LOSSLESS, rate="highest rate"),
     Case("busy", "C", "busy", 20_000, BUSY, times="delay at 20,000/s"),
     Case("frames", "C", "64k", 1, FRAMES, times="64 KiB, one subscriber"),
@@ -142,7 +171,8 @@ CASES = (
     Case("writes", "C", "write", 10_000, (*without_nats(DURABLE), FILE), rate="10,000 at a time"),
     Case("writes", "C", "write", 100, (*DURABLE, FILE), rate="100 at a time"),
     Case("writes", "C", "write", 1, (*DURABLE, FILE), rate="one at a time", times="one write"),
-    Case("writes", "Python", "write", 1, without_nats(DURABLE), "one at a time", "one write"),
+    *at_each_size("writes", "C", "threads", 8, without_nats(DURABLE), rate="8 threads"),
+    *at_each_size("writes", "Python", "write", 1, without_nats(DURABLE), times="one write"),
     Case("writes", "C", "write", 1, stores(WRITTEN), times="one write, no flush"),
     Case("jobs", "Python", "enqueue", 1, SENDERS, rate="one sender", times="sending a job"),
     Case("jobs", "Python", "work", 1, WORKERS, rate="one worker"),
@@ -159,11 +189,15 @@ CASES = (
     Case("tables", "C", "get", 1000, TABLES, times="get"),
     Case("tables", "Python", "get", 1000, without_nats(TABLES), times="get"),
     Case("tables", "C", "open", 100_000, TABLES, times="opening 100,000 keys"),
+    *at_each_size("tables", "Python", "put", 1, PUTS, times="put"),
+    *at_each_size("commands", "shell", "consume", 1, CONSUMERS, rate="`consume -J`"),
+    *at_each_size("commands", "shell", "produce", 1, PRODUCERS, rate="`produce -J`"),
 )
 
 SUBJECTS = {
     "device": "A device",
     "streams": "Streams",
+    "pubsub": "Publish and subscribe in Python",
     "lossless": "A stream without loss",
     "busy": "A producer that never sleeps",
     "frames": "Frames",
@@ -172,8 +206,8 @@ SUBJECTS = {
     "calls": "Calls",
     "cluster": "Calls in a cluster",
     "tables": "Tables",
+    "commands": "Commands",
 }
-DETAILED_SUBJECTS = ("busy",)  # their tables are in docs/performance-details.md
 
 # `--only main` measures these: the rows of README.md, large frames, and the stream without loss.
 MAIN_CASES = (
@@ -186,5 +220,6 @@ MAIN_CASES = (
     "writes: C, one at a time",
     "calls: C, one caller",
     "calls: C, 16 callers",
+    "calls: C, a call each millisecond",
 )
 assert set(MAIN_CASES) <= {case.name for case in CASES}

@@ -10,6 +10,7 @@
  *     stream COUNT    the rate at a consumer, whose producer writes COUNT records at a time
  *     lossless COUNT  the rate at a subscriber for which its publisher waits; a gap is a failure
  *     write COUNT     writing COUNT records, until they are acknowledged
+ *     threads COUNT   writing one record of BENCH_BYTES, in each of COUNT threads of one process
  *     call CALLERS    a request and its reply, with one server and CALLERS processes
  *     paced PAUSE     such calls from one process, which sleeps for PAUSE microseconds before each
  *     get KEYS        reading one value from a table of KEYS keys
@@ -33,6 +34,7 @@
 
 #include <err.h>
 #include <grp.h>
+#include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdint.h>
@@ -284,6 +286,29 @@ time_write(void)
     record_operation(began_ns);
 }
 
+static void *
+time_writes_forever(void *large_value)
+{
+    for (;;) {
+        int64_t began_ns = now_ns();
+        tested->write_from_thread(large_value, frame_bytes);
+        record_operation(began_ns);
+    }
+    return NULL;
+}
+
+static void
+time_writes_in_threads(void)
+{
+    char *large_value = calloc(1, frame_bytes);
+    require(large_value != NULL, "out of memory");
+
+    pthread_t thread;
+    for (int i = 1; i < number; i++)
+        require(pthread_create(&thread, NULL, time_writes_forever, large_value) == 0, "no thread");
+    time_writes_forever(large_value);
+}
+
 static void
 time_call(void)
 {
@@ -458,6 +483,12 @@ run_workload(const char *name)
         spawn(ROLE_WRITER, time_write);
         measure(1);
         print_rate_and_times(number);
+    } else if (strcmp(name, "threads") == 0 && tested->write_from_thread) {
+        const char *bytes = getenv("BENCH_BYTES");
+        frame_bytes = bytes ? strtoul(bytes, NULL, 10) : VALUE_BYTES;
+        spawn(ROLE_WRITER, time_writes_in_threads);
+        measure(1);
+        print_rate_and_times(1);
     } else if (strcmp(name, "call") == 0 && tested->call) {
         spawn(ROLE_SERVER, serve);
         for (int i = 0; i < number; i++)

@@ -6,6 +6,7 @@ usage: client.py SYSTEM ADDRESS WORKLOAD NUMBER SECONDS
 
 The workloads are `latency`, `stream`, `write`, `call` and `get` of client.c, and these:
 
+    put 1        setting one key of a table, until that is acknowledged
     enqueue 1    sending one job, until it is acknowledged
     work COUNT   the rate at which one worker, with COUNT jobs at once, runs a backlog of empty jobs
 """
@@ -22,7 +23,7 @@ import sys
 import time
 
 NAME = "bench"
-VALUE = bytes(100)
+VALUE = bytes(int(os.environ.get("BENCH_BYTES", 100)))
 STAMPED = struct.Struct("dq84x")  # a value that begins with its due time and its sequence number
 
 
@@ -94,6 +95,9 @@ class Shmbus:
 
         queue.run(handle, concurrency)
         return times
+
+    def putter(self):
+        return self.shmbus.Table(NAME, self.config).put
 
     def getter(self, keys):
         with self.shmbus.AdminClient(self.config) as admin:
@@ -218,6 +222,9 @@ class Redis:
             times.append(time.monotonic())
             pipeline.xack(NAME, NAME, job_id)
         return times
+
+    def putter(self):
+        return self.client.set
 
     def getter(self, keys):
         self.client.mset(dict.fromkeys(keys, VALUE))
@@ -393,6 +400,10 @@ def measure_work(system, concurrency, seconds):
     return {"rate": round((len(times) - 1) / (times[-1] - times[0]), 1)}
 
 
+def measure_put(system, _, seconds):
+    return time_each(system.putter(), itertools.repeat(("key", VALUE)), seconds)
+
+
 def measure_get(system, count, seconds):
     keys = [b"k%07d" % index for index in range(count)]
     get = system.getter(keys)
@@ -416,6 +427,7 @@ WORKLOADS = {
     "enqueue": measure_enqueue,
     "get": measure_get,
     "latency": measure_latency,
+    "put": measure_put,
     "stream": measure_stream,
     "work": measure_work,
     "write": measure_write,

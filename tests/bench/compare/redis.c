@@ -12,7 +12,7 @@
 enum { ID_BYTES = 48 };
 
 static const char *socket_path;
-static redisContext *redis;
+static _Thread_local redisContext *redis; /* threads cannot share a connection */
 static char reply_list[ID_BYTES]; /* a caller's own list, whose name begins each of its requests */
 
 /* Sends the commands that were appended, and returns the next reply, which the caller frees. */
@@ -84,6 +84,15 @@ redis_write(const char *value, int count)
 }
 
 static void
+redis_write_from_thread(const char *value, size_t size)
+{
+    if (!redis)
+        redis_connect();
+    redisAppendCommand(redis, "XADD " NAME " MAXLEN 100 * v %b", value, size);
+    skip_replies(1);
+}
+
+static void
 redis_receive(void (*on_value)(const void *value))
 {
     static char last_id[ID_BYTES] = "0";
@@ -152,6 +161,7 @@ const struct system redis_system = {
     .open = redis_open,
     .send = redis_send,
     .write = redis_write,
+    .write_from_thread = redis_write_from_thread,
     .receive = redis_receive,
     .call = redis_call,
     .serve = redis_serve,

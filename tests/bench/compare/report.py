@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: Apache-2.0
-"""Generates the tables and the plots of docs/performance.md, and the tables of README.md and
-docs/performance-details.md, from docs/performance.json.
+"""Generates the tables and the plots of docs/performance.md, and the table of README.md, from
+docs/performance.json.
 
 run.py does this after it has measured. Run this program after a change to the presentation.
 """
@@ -14,8 +14,8 @@ import statistics
 import textwrap
 
 import plots
-from cases import BASELINE, MEMORY_VIA_BUSD, PRODUCTION, VIA_BUSD
-from cases import CASES, DETAILED_SUBJECTS, SCHEDULED, SUBJECTS
+from cases import BASELINE, MEMORY_VIA_BUSD, PRODUCTION
+from cases import CASES, SCHEDULED, SUBJECTS
 
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 
@@ -43,14 +43,13 @@ TIME_PANELS = (
 )
 
 # The table of README.md: the text of each row, and its subject and label in docs/performance.md.
-README_COLUMNS = "shmbus", PRODUCTION, VIA_BUSD, "ZeroMQ", "Redis", "NATS"
+README_COLUMNS = "shmbus", PRODUCTION, "ZeroMQ", "Redis"
 README_ROWS = {
-    "share of a CPU for 16 programs with 60 topics": ("device", "C, CPU of all processes"),
-    "messages per second, without waiting for the disk": ("streams", "C, highest rate"),
+    "messages per second": ("streams", "C, highest rate"),
     "delay of a message, at 1,000 per second": ("streams", "C, delay at 1,000/s"),
-    "time for a write that waits for the disk": ("writes", "C, one write"),
-    "time for a request and its reply": ("calls", "C, a call, one caller"),
-    "requests per second, from 16 clients": ("calls", "C, 16 callers"),
+    "a call each millisecond": ("calls", "C, a call each millisecond"),
+    "calls without a pause, while both sides spin": ("calls", "C, a call, one caller"),
+    "a write that waits for the disk": ("writes", "C, one write"),
 }
 
 
@@ -162,18 +161,16 @@ def render_table(rows, subject):
     names = list(dict.fromkeys(name for columns in widest_first for name in columns))
 
     lines = [
-        [label, *(show(columns.get(name, "")) for name in names)]
+        [label, *(show(columns.get(name, "")) + mark(show, columns, name) for name in names)]
         for label, (show, columns) in rows.items()
     ]
     return markdown_table(names, lines)
 
 
 def show_one_figure(show, figures):
-    """Returns a row's rate, CPU or median time. The README leaves the p99 to performance.md."""
+    """Returns a row's rate or median time. The README leaves the p99 to performance.md."""
     if isinstance(figures, str):
         return figures if figures in (BEHIND, "failed") else "not measured"
-    if show is show_cpu:
-        return show(figures)
     return number(figures["rate"]) if show is show_rate else f"{number(figures['p50'])} µs"
 
 
@@ -182,12 +179,9 @@ def render_readme(rows):
     for text, key in README_ROWS.items():
         show, columns = rows.get(key, (show_rate, {}))
         cells = {name: show_one_figure(show, figures) for name, figures in columns.items()}
-        if key[0] == "streams" and isinstance(columns.get(PRODUCTION), dict):
-            cells[PRODUCTION] += " (in memory)"  # unlike the columns beside it
-
-        # An empty cell says that the system lacks the feature, but NATS could run the device.
-        missing = "not measured" if show is show_cpu else ""
-        lines.append([text, *(cells.get(name, missing) for name in README_COLUMNS)])
+        # ZeroMQ stores nothing, so it stands beside a memory topic.
+        cells["shmbus"] = cells.get("shmbus, memory", cells.get("shmbus", ""))
+        lines.append([text, *(cells.get(name, "") for name in README_COLUMNS)])
     return markdown_table(README_COLUMNS, lines)
 
 
@@ -212,18 +206,10 @@ def best_rival(columns, our_column, metric):
     return None
 
 
-def render_losses(rows, our_column):
-    lines = []
-    for (subject, label), (show, columns) in rows.items():
-        metrics = METRICS[show] if show in SPEEDS else ()
-        rivals = (best_rival(columns, our_column, metric) for metric in metrics)
-        if rival := next(filter(None, rivals), None):
-            ours, theirs = show(columns[our_column]), show(columns[rival])
-            lines.append([f"{SUBJECTS[subject]}: {label}", ours, f"{rival}: {theirs}"])
-
-    if not lines:
-        return "No such row has been measured."
-    return markdown_table([our_column, "the faster system"], lines)
+def mark(show, columns, name):
+    """Returns a dagger for a cell of shmbus that another system beats in one of its figures."""
+    metrics = METRICS[show] if show in SPEEDS and name.startswith("shmbus") else ()
+    return " †" if any(best_rival(columns, name, metric) for metric in metrics) else ""
 
 
 def render_summary(data):
@@ -277,19 +263,12 @@ def write(directory):
     data = json.loads((directory / "performance.json").read_text())
     rows = rows_of(data)
     parts = {subject: render_table(rows, subject) for subject in SUBJECTS}
-    details = {subject: parts.pop(subject) for subject in DETAILED_SUBJECTS}
-    rows = {key: row for key, row in rows.items() if key[0] not in DETAILED_SUBJECTS}
-
     parts["summary"] = render_summary(data)
-    parts["losses"] = render_losses(rows, "shmbus")
-    parts["losses in production"] = render_losses(rows, PRODUCTION)
-    parts["losses via busd"] = render_losses(rows, VIA_BUSD)
 
     readme = with_parts(DOCS / "../README.md", {"comparison": render_readme(rows)})
     files = {
         "../README.md" if directory == DOCS else "README.md": readme,
         "performance.md": with_parts(DOCS / "performance.md", parts),
-        "performance-details.md": with_parts(DOCS / "performance-details.md", details),
         "rates.svg": plots.draw_rates(panels_of(rows, RATE_PANELS), show_rate),
         "latency.svg": plots.draw_times(panels_of(rows, TIME_PANELS), show_times),
     }

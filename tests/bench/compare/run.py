@@ -26,6 +26,7 @@ HERE = pathlib.Path(__file__).resolve().parent
 TOP = HERE.parents[2]
 sys.path.insert(0, str(TOP / "tests/lib"))
 
+import commands
 import device
 import report
 import waiting
@@ -41,6 +42,7 @@ SENDER, RECEIVER = 62000, 62001  # the users of the two sides in production
 # The first use of a page is slow, so frames must fill their topic during the warm-up. A publisher
 # that waits needs no large topic, and has the default size.
 TOPIC_SIZES = {"64k": "16m", "lossless": "4m"}
+LARGE_BYTES, LARGE_RATE = 1 << 20, 50  # such messages need a higher limit, and are sent less often
 
 
 class Unsupported(Exception):
@@ -100,16 +102,21 @@ def delete_memory_topics(busctl):
 def definition_of(case, column):
     """Returns the section of the topic or service that the clients of a case use, or "" if they
     declare their own queue, service or table."""
-    is_defined = column.rights == DEFINED
+    is_defined, is_large = column.rights == DEFINED, case.value_bytes > LARGE_BYTES
 
     if case.subject == "calls":
         roles = f"servers = user:{RECEIVER}\ncallers = user:{SENDER}\n"
         return f"[service bench]\n{roles}" if is_defined else ""
-    if case.workload not in (*SCHEDULED, "stream", "lossless", "write"):
+    limit = "max.message.bytes = 8m\n" if is_large else ""
+    if case.workload == "put":
+        return f"[table bench]\n{limit}"
+    if case.subject in ("jobs", "tables") or case.workload == "spin":
         return ""
 
-    section = "[topic bench]\n"
-    if column.storage == MEMORY:
+    section = f"[topic bench]\n{limit}"
+    if case.subject == "pubsub" and not is_large:
+        section += "memory.bytes = 4m\n"  # as a Publisher creates it
+    elif column.storage == MEMORY:
         section += f"memory.bytes = {TOPIC_SIZES.get(case.workload, '64m')}\n"
     if is_defined:
         section += f"writers = user:{SENDER}\nreaders = user:{RECEIVER}\n"
@@ -122,7 +129,8 @@ def running_busd(case, column, data, path):
         raise Unsupported("needs root")
 
     busctl = ["busctl", "--socket", path]
-    busd = ["busd", "--data", data, "--socket", path, "--set", "listeners="]
+    listener = "%s:%d" % free_addresses(1)[0] if case.subject == "commands" else ""
+    busd = ["busd", "--data", data, "--socket", path, "--set", f"listeners={listener}"]
     if column.storage == WRITTEN:
         busd += ["--set", "log.flush.on.ack=false"]
     if column.rights == NO_DIRECT:
@@ -148,7 +156,7 @@ def running_busd(case, column, data, path):
         elif column.rights == NO_DIRECT:
             # An ordinary user may not create topics. These are the ones that a server would create.
             output(*busctl, "topic", "create", "bench.replies", "bench", "--memory", "4m")
-        yield path
+        yield f"{path},{listener}" if listener else path
 
 
 @contextlib.contextmanager
@@ -262,6 +270,8 @@ SERVERS = {
     "dbus": lambda case, column, data, path: contextlib.nullcontext(path),  # see dbus.c
     "file": lambda case, column, data, path: contextlib.nullcontext(f"{data}/file"),
     "iceoryx": running_iceoryx,
+    "kcat": running_busd,
+    "lines": running_busd,
     "nats": running_nats,
     "node": running_busd,
     "redis": running_redis,
@@ -299,15 +309,23 @@ def run_client(build, case, column, address, seconds):
 
         return device.run(command_of, server_pids, 4 * seconds)
 
+    if case.subject == "commands":
+        return commands.run(case, column, address, build, seconds)
+
     # A p99 at a low rate needs more samples, and each run should see several periodic flushes.
     if case.workload in SCHEDULED:
         seconds *= 2
 
-    client = [build / "tests/bench/compare/client"]
-    if case.language != "C":
+    client, number = [build / "tests/bench/compare/client"], case.number
+    if case.subject == "pubsub":
+        client = [sys.executable, "-B", HERE / "pubsub.py"]
+        number = min(number, LARGE_RATE) if case.value_bytes > LARGE_BYTES else number
+    elif case.language != "C":
         client = [sys.executable, "-B", HERE / "client.py"]
-    arguments = column.system, address, case.workload, case.number, seconds
-    return json.loads(output(*users_of(column), *client, *arguments))
+
+    environment = *users_of(column), "env", f"BENCH_BYTES={case.value_bytes}"
+    arguments = column.system, address, case.workload, number, seconds
+    return json.loads(output(*environment, *client, *arguments))
 
 
 def run_once(build, case, column, seconds):
@@ -380,6 +398,7 @@ def versions():
         "NATS": ("nats-server", "--version"),
         "dbus-broker": ("dbus-broker", "--version"),
         "iceoryx": ("iox-roudi", "--version"),
+        "kcat": ("kcat", "-V"),
         "RQ": python("rq", "VERSION"),
         "Python": (sys.executable, "--version"),
         "Node.js": ("node", "--version"),

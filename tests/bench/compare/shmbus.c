@@ -164,6 +164,12 @@ shmbus_write(const char *value, int count)
 }
 
 static void
+shmbus_write_from_thread(const char *value, size_t size)
+{
+    check(bus_send(topic, &(struct bus_message){.value = value, .value_size = size}, NULL));
+}
+
+static void
 shmbus_receive(void (*on_value)(const void *value))
 {
     struct bus_record records[POLL_RECORDS];
@@ -242,6 +248,7 @@ const struct system shmbus_system = {
     .send = shmbus_send,
     .send_frame = shmbus_send_frame,
     .write = shmbus_write,
+    .write_from_thread = shmbus_write_from_thread,
     .receive = shmbus_receive,
     .call = shmbus_call,
     .serve = shmbus_serve,

@@ -22,7 +22,7 @@ enum {
 
 enum role {
     ROLE_SENDER,     /* send() or send_frame() */
-    ROLE_WRITER,     /* write() */
+    ROLE_WRITER,     /* write() or write_from_thread() */
     ROLE_CONSUMER,   /* receive() */
     ROLE_PUBLISHER,  /* send(), which waits while the subscriber has no room */
     ROLE_SUBSCRIBER, /* receive() from such a publisher */
@@ -47,6 +47,9 @@ struct system {
 
     /** Sends `count` records in a pipeline, and then waits for all their acknowledgements. */
     void (*write)(const char *value, int count);
+
+    /** Sends one record, and waits for its acknowledgement. Several threads call it at once. */
+    void (*write_from_thread)(const char *value, size_t size);
 
     /** Waits for at least one record, and passes each value to `on_value`. */
     void (*receive)(void (*on_value)(const void *value));
