@@ -217,6 +217,21 @@ def test_large_input():
     expect_failure(done, 1, "more than 3145728 bytes")
 
 
+def test_libraries_on_demand():
+    """Only a command that needs libcrypto or Snappy loads it, and it says so if that fails."""
+    broken = bus.directory / "broken"
+    broken.mkdir()
+    for name in "libcrypto.so.3", "libsnappy.so.1":
+        (broken / name).touch()
+    env = bus.environment(extra={"LD_LIBRARY_PATH": str(broken)})
+
+    create("unlinked")
+    bus.busctl("produce", "unlinked", stdin="a\n", env=env)
+    assert values("unlinked") == ["a"]
+    done = bus.busctl("user", "add", "ann", stdin="secret\n", env=env, check=False)
+    expect_failure(done, 1, "cannot load", "libcrypto.so.3")
+
+
 def test_invalid_files():
     """An invalid file sends nothing.
 

@@ -8,7 +8,6 @@
 
 #include <ctype.h>
 #include <errno.h>
-#include <openssl/crypto.h>
 #include <openssl/evp.h>
 #include <openssl/rand.h>
 #include <signal.h>
@@ -20,7 +19,7 @@
 void
 password_wipe(struct password *password)
 {
-    OPENSSL_cleanse(password, sizeof *password);
+    explicit_bzero(password, sizeof *password);
 }
 
 /** Strips the line ending, and rejects an empty or overlong password. */

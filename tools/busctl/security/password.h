@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Reads passwords without echo and salts them, so that busd never sees the plain text. password.c
- * is the only file in busctl that uses libcrypto.
+ * is the only file in busctl that uses libcrypto, which on_demand.c loads.
  */
 #ifndef BUSCTL_SECURITY_PASSWORD_H
 #define BUSCTL_SECURITY_PASSWORD_H
