@@ -246,6 +246,11 @@ test_alter(void)
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 3600000);
 
+    /* Users cannot write M, but the metadata log of 0.5.0 may have it, for minutes. */
+    two[0].value = "1H5M";
+    CU_ASSERT_EQUAL(apply(&image, &record), 0);
+    CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 3900000);
+
     two[0] = (struct setting_change){"retention.ms", NULL, SETTING_OP_DELETE};
     CU_ASSERT_EQUAL(apply(&image, &record), 0);
     CU_ASSERT_EQUAL(settings_int(&topic->settings, TOPIC_RETENTION_MS), 604800000);
