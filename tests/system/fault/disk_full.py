@@ -7,6 +7,7 @@ continue, acknowledged records survive, no process gets SIGBUS, and everything r
 space is freed."""
 
 import contextlib
+import hashlib
 import mmap
 import os
 import re
@@ -212,6 +213,36 @@ def test_large_folio(kind, direct):
         assert bus.busctl("consume", "-e", "t").stdout.splitlines()[800:] == values
         assert "corrupt" not in bus.busd.err(), bus.busd.err()
         expect_disk_full(bus.worker("produce", "t", 1, 0, *SHORT_TIMEOUTS, *settings), "t-0")
+
+
+@small_disk.needs("btrfs")
+@pytest.mark.parametrize("setting", ["linger.ms=0", "compression.type=lz4", "worker.loan_spare=0"])
+def test_store_across_pages(setting):
+    """A direct producer uses its preallocated space on a full btrfs: {setting}.
+
+    An instruction that stores into two pages would fault for ever. The start of a segment is
+    written through the mapping, and these records put both headers and values across pages."""
+    with bus_on_disk("btrfs", 512 << 20) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        producer = bus.worker("script", "t", 0, 0, "acks=1", setting, stdin=subprocess.PIPE)
+        values = [hashlib.sha256(bytes([n])).hexdigest() + "x" * (n % 7) for n in range(250)]
+        lines = [f"0 - {value.encode().hex()}\n\n".encode() for value in values]
+
+        producer.popen.stdin.write(lines[0])
+        producer.popen.stdin.flush()
+        harness.until(lambda: bus.partitions("t")[0]["end_offset"] == 1, "the first record")
+
+        # busd would release space on the full disk.
+        with bus.paused():
+            bus.run("sync", "-f", disk.path)
+            disk.fill()
+            producer.popen.stdin.writelines(lines[1:])
+            producer.popen.stdin.close()
+            assert producer.wait() == 0, producer.tail()
+        assert bus.busctl("consume", "-e", "t").stdout.splitlines() == values
+
+
+test_store_across_pages.__test__ = "btrfs" in FILE_SYSTEMS  # it is collected only on request
 
 
 def restart_and_delete(kind, has_snapshot=False):
