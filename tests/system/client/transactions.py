@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import signal
+import stat
 import subprocess
 
 import cluster
@@ -327,6 +328,24 @@ def test_lost_input(bus):
             client.fails("commit", "TRANSACTION_ABORTABLE", "has lost")
             client.run("abort", "copy b")
             pipe.expect("ab")
+
+
+@pytest.mark.root
+def test_zeros_after_sole_writer(bus):
+    """A consumer that has copied a sole writer's record reports a later one that became zeros."""
+    writers = f"access.write=self,user:{harness.NOBODY}"
+    with Pipeline(bus, "", "--memory", "4m", "-c", writers) as pipe:
+        directory = bus.memory_partition_dir(pipe.input)
+        assert bus.worker("produce", pipe.input, 1, 1, preexec=harness.drop_root).wait() == 0
+        assert (directory / f"{0:020}.log").stat().st_mode & stat.S_ISVTX
+        pipe.feed("a")
+
+        client = pipe.client()
+        assert client.run("subscribe", "poll 2")[-1] == "a"
+        with open(directory / f"{1:020}.log", "r+b") as segment:
+            segment.write(bytes(4096))
+        client.run("begin", "send a")
+        client.fails("commit", "TRANSACTION_ABORTABLE", "has lost")
 
 
 def test_benchmark(bus):
