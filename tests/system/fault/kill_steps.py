@@ -284,6 +284,8 @@ class SoloTopic:
         acks = [line.split() for line in self.writer.lines() if line.startswith("ack")]
         expected = [(int(ack[4]), ack[2]) for ack in acks]
         rows = self.bus.json("consume", "-e", self.name)
+        offsets = [offset for offset, _ in expected]
+        assert offsets == sorted(set(offsets)), "an offset was used twice"
         stored = [
             (row["offset"], row["value"].split()[1]) for row in rows if row["value"] != self.SECRET
         ]
@@ -315,6 +317,9 @@ def change_solo_generation(call, change):
                 topic.start_writer()
                 topic.keep_marked_files()
                 assert topic.marked_fds, bus.busd.tail()
+            if change == "drop":
+                # The drop deletes the spare while the old control page still lists it.
+                harness.until(lambda: any(topic.directory.glob("spare-*")), "a spare")
 
             armed.touch()
             if change == "start":
