@@ -5,6 +5,8 @@
 #include "controller/controller.h"
 #include "runtime/clock_source.h"
 
+#include <string.h>
+
 static bool
 is_reachable(const struct metadata_image *image, const struct quorum_member *member)
 {
@@ -70,6 +72,17 @@ check_quorum(struct survey *s, const struct quorum_status *quorum)
             "leads have rejected writes");
 }
 
+/** Names a broker in full, since a bare id after a plural would read as a count. */
+static void
+add_broker(struct subjects *subjects, const struct node_info *node)
+{
+    const struct node_addresses *at = &node->addresses;
+    if (strchr(at->host, ':'))
+        subjects_add(subjects, "broker %d ([%s]:%d)", node->id, at->host, at->port);
+    else
+        subjects_add(subjects, "broker %d (%s:%d)", node->id, at->host, at->port);
+}
+
 static void
 check_brokers(struct survey *s, const struct quorum_status *quorum)
 {
@@ -95,13 +108,15 @@ check_brokers(struct survey *s, const struct quorum_status *quorum)
             subjects = &fenced;
 
         if (subjects)
-            subjects_add(subjects, "%d (%s)", node->id, node->addresses.host);
+            add_broker(subjects, node);
         is_self_fenced |= node->is_fenced && node->id == s->image->local_node;
     }
 
     /* The absence of another broker is only a warning. If it breaks the quorum or a partition,
      * other checks report that as critical. */
-    survey_add_subjects(s, &down, "brokers that do not respond", health_warning(CHECK_BROKER_DOWN));
+    if (down.count > 0)
+        survey_add_problem(s, health_warning(CHECK_BROKER_DOWN), "%s %s not respond",
+            subjects_text(&down), down.count == 1 ? "does" : "do");
     survey_add_subjects(s, &fenced, "brokers that are running, but fenced",
         (is_self_fenced ? health_critical : health_warning)(CHECK_BROKER_DOWN));
     survey_add_subjects(s, &lost, "brokers that were given up", health_warning(CHECK_BROKER_LOST));

@@ -140,6 +140,16 @@ survey_topic(struct survey *s, struct findings *found, const struct topic_image 
     }
 }
 
+static void
+survey_topics(struct survey *s, struct findings *found, bool internal)
+{
+    for (size_t i = 0; i < s->image->topic_count; i++) {
+        const struct topic_image *topic = image_topic_at(s->image, i);
+        if (topic_name_is_internal(topic->name) == internal && viewer_sees_topic(&s->viewer, topic))
+            survey_topic(s, found, topic);
+    }
+}
+
 /** The context of add_loss(). */
 struct loss_survey {
     struct survey *survey;
@@ -186,9 +196,10 @@ void
 health_check_partitions(struct survey *s)
 {
     struct findings found = {0};
-    for (size_t i = 0; i < s->image->topic_count; i++)
-        if (viewer_sees_topic(&s->viewer, image_topic_at(s->image, i)))
-            survey_topic(s, &found, image_topic_at(s->image, i));
+
+    /* A problem names only its first partitions, and those of the user's topics say the most. */
+    survey_topics(s, &found, false);
+    survey_topics(s, &found, true);
 
     survey_add_subjects(s, &found.offline, "offline partitions, which have no leader",
         health_critical(CHECK_OFFLINE_PARTITIONS));

@@ -204,10 +204,11 @@ def test_broker_lost(brokers):
     a, _, c = brokers
     c.kill()
     brokers.until(lambda: a.status()["brokers"][2]["fenced"], "broker 3 to be fenced")
-    a.wait_problem("broker_down", text="do not respond")
+    a.wait_problem("broker_down", text="does not respond")
     status = a.status()
     assert (status["offline_partitions"], status["under_replicated_partitions"]) == (2, 6), status
-    facts = "do not respond: 3 (", "have no leader: local-0", "under-replicated partitions: wide-0"
+    assert "broker 3 (" in problems(status), status
+    facts = ") does not respond", "have no leader: local-0", "under-replicated partitions: wide-0"
     assert all(fact in problems(status) for fact in facts), status
     assert len(status["problems"]) == len(facts), status
     text = a.busctl("cluster", "status", check=False)

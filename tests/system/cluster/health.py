@@ -115,7 +115,7 @@ def test_brokers_fail(brokers):
     expect_ready(first, 200, "ready")
     third.kill()
     found = expect(first, broker_down="warning", under_replicated="warning")
-    assert f"respond: {third.node} (" in found["broker_down"], found
+    assert f"broker {third.node} (" in found["broker_down"], found
     assert "safe-0" in found["under_replicated"], found
     expect_ready(first, 200, "ready")
     third.start()

@@ -208,7 +208,7 @@ def test_majority_is_lost(brokers):
     a.start()
     brokers.until(lambda: a.status()["controller"] == 1, "broker 1 to be the controller")
     assert [row["state"] for row in a.status()["brokers"]] == ["up", "lost", "lost"]
-    a.wait_problem("broker_lost", text="given up: 2 (")
+    a.wait_problem("broker_lost", text="given up: broker 2 (")
     assert "forgotten" not in a.busctl("topic", "list").stdout
     fails_to_start(b, "broker 2 cannot run any more", "given it up as lost")
     brokers.replace(b)
