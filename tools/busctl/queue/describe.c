@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * `queue list` and `queue describe`: count the unfinished jobs of queues.
  */
+#include "base/array.h"
 #include "base/clock.h"
 #include "base/math.h"
 #include "busctl/cli/command.h"
@@ -12,12 +13,21 @@
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
 
 enum { LETTER_WAIT_MS = 1000, LETTER_POLL_MS = 10 };
+enum { SHARED_LETTERS_MAX = 20000 }; /* that are read into memory in order to count them */
 
 /** The jobs of a partition or of a queue. -1 means unknown, or that no job has an age. */
 struct jobs {
     int64_t waiting, running, delayed, dead, oldest_ms;
+};
+
+/** The dead-letter topic of each queue that has one. It starts zeroed, and is fetched on demand. */
+struct letter_topics {
+    char **names; /* owned */
+    size_t count, capacity;
+    bool is_fetched;
 };
 
 static const struct jobs unknown_jobs = {-1, -1, -1, -1, -1};
@@ -61,6 +71,56 @@ count_letters(struct bus *bus, const char *topic)
     return sum;
 }
 
+/** Leaves out the queues whose settings cannot be fetched. */
+static void
+fetch_letter_topics(struct bus *bus, struct letter_topics *topics)
+{
+    struct bus_groups *groups;
+    struct bus_group_state group;
+    topics->is_fetched = true;
+    if (bus_groups_fetch(bus, NULL, &groups) < 0)
+        return;
+
+    for (size_t i = 0; bus_groups_get(groups, i, &group) == 0; i++) {
+        struct bus_settings *settings;
+        if (!group_is_shared(groups, i) ||
+            bus_group_settings_fetch(bus, group.group, &settings) < 0)
+            continue;
+
+        const char *name = queue_dead_letter_topic(settings);
+        if (name && ARRAY_RESERVE(topics->names, topics->capacity, topics->count + 1) &&
+            (topics->names[topics->count] = strdup(name)))
+            topics->count++;
+        bus_settings_free(&settings);
+    }
+    bus_groups_free(&groups);
+}
+
+/** Returns true if several queues have the dead-letter topic `name`. */
+static bool
+is_shared(struct bus *bus, struct letter_topics *topics, const char *name)
+{
+    if (!topics->is_fetched)
+        fetch_letter_topics(bus, topics);
+
+    size_t queues = 0;
+    for (size_t i = 0; i < topics->count; i++)
+        queues += strcmp(topics->names[i], name) == 0;
+    return queues > 1;
+}
+
+/** Counts the dead jobs of a queue by reading their letters. Returns -1 if that is not possible. */
+static int64_t
+count_dead_jobs(struct bus *bus, const struct queue *queue)
+{
+    struct bus_jobs *jobs;
+    if (bus_jobs_fetch(bus, queue->name, BUS_JOB_DEAD, SHARED_LETTERS_MAX + 1, &jobs) < 0)
+        return -1;
+    size_t count = bus_jobs_count(jobs);
+    bus_jobs_free(&jobs);
+    return count > SHARED_LETTERS_MAX ? -1 : (int64_t)count;
+}
+
 static bool
 has_unwritten_letters(const struct queue *queue)
 {
@@ -90,7 +150,7 @@ await_letters(struct bus *bus, struct queue *queue, int64_t deadline_ms)
 
 /** Sums up the jobs of all partitions. The dead ones include those in the dead-letter topic. */
 static struct jobs
-count_queue(struct bus *bus, const struct queue *queue)
+count_queue(struct bus *bus, const struct queue *queue, struct letter_topics *topics)
 {
     struct jobs sum = {.oldest_ms = -1};
     struct bus_commit_state commit;
@@ -103,7 +163,10 @@ count_queue(struct bus *bus, const struct queue *queue)
     }
 
     int64_t letters = queue->dead_letter_topic ? count_letters(bus, queue->dead_letter_topic) : 0;
-    sum.dead = letters < 0 ? -1 : sum.dead + letters;
+    if (letters > 0 && is_shared(bus, topics, queue->dead_letter_topic))
+        sum.dead = count_dead_jobs(bus, queue);
+    else
+        sum.dead = letters < 0 ? -1 : sum.dead + letters;
     return sum;
 }
 
@@ -145,12 +208,13 @@ put_scheduled(struct ctl *ctl, const struct queue *queue)
 }
 
 static void
-put_summary(struct ctl *ctl, struct bus *bus, const struct queue *queue)
+put_summary(
+    struct ctl *ctl, struct bus *bus, const struct queue *queue, struct letter_topics *topics)
 {
     out_text(ctl->out, "queue", queue->name);
     out_integer(ctl->out, "workers", queue->workers);
     put_scheduled(ctl, queue);
-    put_jobs(ctl, count_queue(bus, queue), "dead");
+    put_jobs(ctl, count_queue(bus, queue, topics), "dead");
     out_text(ctl->out, "dead_letter_topic", queue->dead_letter_topic);
 }
 
@@ -173,7 +237,7 @@ put_partitions(struct ctl *ctl, const struct queue *queue)
 }
 
 static int
-list(struct ctl *ctl, struct bus *bus)
+list(struct ctl *ctl, struct bus *bus, struct letter_topics *topics)
 {
     struct bus_groups *groups;
     int code = CTL_OK, rc = bus_groups_fetch(bus, NULL, &groups);
@@ -189,7 +253,7 @@ list(struct ctl *ctl, struct bus *bus)
         if (queue_init_at(ctl, bus, groups, i, &queue) == CTL_OK) {
             await_letters(bus, &queue, deadline_ms);
             out_object(ctl->out, NULL);
-            put_summary(ctl, bus, &queue);
+            put_summary(ctl, bus, &queue, topics);
             out_end(ctl->out);
         } else {
             code = CTL_FAILED;
@@ -203,7 +267,7 @@ list(struct ctl *ctl, struct bus *bus)
 }
 
 static int
-describe(struct ctl *ctl, struct bus *bus, char **names)
+describe(struct ctl *ctl, struct bus *bus, char **names, struct letter_topics *topics)
 {
     int code = CTL_OK;
     for (size_t shown = 0; *names; names++) {
@@ -213,7 +277,7 @@ describe(struct ctl *ctl, struct bus *bus, char **names)
             if (shown++ > 0 && !ctl->json)
                 fputc('\n', stdout);
             out_object(ctl->out, NULL);
-            put_summary(ctl, bus, &queue);
+            put_summary(ctl, bus, &queue, topics);
             put_partitions(ctl, &queue);
             out_end(ctl->out);
         } else {
@@ -231,7 +295,14 @@ run(struct ctl *ctl, struct opts *opts)
     int code = has_names ? opts_expect(opts, 1, -1, "queue name") : opts_expect(opts, 0, 0, "");
     if (code != CTL_OK || (code = ctl_connect(ctl)) != CTL_OK)
         return code;
-    return has_names ? describe(ctl, ctl->bus, opts_arguments(opts)) : list(ctl, ctl->bus);
+
+    struct letter_topics topics = {0};
+    code = has_names ? describe(ctl, ctl->bus, opts_arguments(opts), &topics)
+                     : list(ctl, ctl->bus, &topics);
+    for (size_t i = 0; i < topics.count; i++)
+        free(topics.names[i]);
+    free(topics.names);
+    return code;
 }
 
 const struct command command_queue_list = {

@@ -9,12 +9,21 @@
 #include <stdlib.h>
 #include <string.h>
 
+const char *
+queue_dead_letter_topic(const struct bus_settings *settings)
+{
+    struct bus_setting_state setting;
+    for (size_t i = 0; bus_settings_get(settings, i, &setting) == 0; i++)
+        if (strcmp(setting.name, QUEUE_DEAD_SETTING) == 0 && *setting.value)
+            return setting.value;
+    return NULL;
+}
+
 int
 queue_init_at(struct ctl *ctl, struct bus *bus, const struct bus_groups *groups, size_t index,
     struct queue *queue)
 {
     struct bus_group_state state;
-    struct bus_setting_state setting;
     bus_groups_get(groups, index, &state);
     *queue = (struct queue){.name = state.group, .workers = state.members};
     int rc = bus_commits_fetch(bus, &state.group, 1, &queue->commits);
@@ -28,9 +37,7 @@ queue_init_at(struct ctl *ctl, struct bus *bus, const struct bus_groups *groups,
     if (rc < 0)
         return ctl_fail_bus(ctl, rc, NULL);
 
-    for (size_t i = 0; bus_settings_get(queue->settings, i, &setting) == 0; i++)
-        if (strcmp(setting.name, QUEUE_DEAD_SETTING) == 0 && *setting.value)
-            queue->dead_letter_topic = setting.value;
+    queue->dead_letter_topic = queue_dead_letter_topic(queue->settings);
     return CTL_OK;
 }
 

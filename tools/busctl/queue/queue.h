@@ -25,6 +25,9 @@ struct queue {
 int queue_init_at(struct ctl *ctl, struct bus *bus, const struct bus_groups *groups, size_t index,
     struct queue *queue);
 
+/** Returns the dead-letter topic in a queue's settings (borrowed from them), or NULL. */
+const char *queue_dead_letter_topic(const struct bus_settings *settings);
+
 /** Like queue_init_at(), for a name, which is borrowed. */
 int queue_init(struct ctl *ctl, struct bus *bus, const char *name, struct queue *queue);
 
