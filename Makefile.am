@@ -27,9 +27,9 @@ CLEANFILES =
 MOSTLYCLEANFILES =
 PHONY =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format .clang-tidy .flake8 .git-blame-ignore-revs .gitattributes \
-	.github .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md README.md SECURITY.md \
-	docs libbus.map quickstart
+EXTRA_DIST = .ci/run .clang-format .clang-tidy .eslintrc.json .flake8 .git-blame-ignore-revs \
+	.gitattributes .github .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
+	README.md SECURITY.md docs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
 # any other directory, busctl is a link to it, and is the name that the manuals use. Both

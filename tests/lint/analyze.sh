@@ -4,7 +4,8 @@
 # the compiler's flags as arguments. FILES selects sources, as patterns from the top of the tree.
 #
 # The whole product takes too long for each change. So `make check-style`, which passes no arguments,
-# selects the sources that were added after 0.5.0, tests included.
+# selects the sources that were added after 0.5.0, tests included. It also runs eslint, with the
+# rules in .eslintrc.json, on the JavaScript files among them.
 . "$(dirname "$0")/files.sh"
 
 require_version clang-tidy 14.0.6
@@ -12,7 +13,16 @@ if [ $# -eq 0 ]; then
     release=508b536b
     git -c safe.directory='*' cat-file -e "$release^{commit}" 2>/dev/null ||
         { echo "needs the history of the repository, to find the new files" && exit 77; }
-    added=$(git -c safe.directory='*' diff --name-only --no-renames --diff-filter=A "$release" -- '*.c')
+    added_files() {
+        git -c safe.directory='*' diff --name-only --no-renames --diff-filter=A "$release" -- "$@"
+    }
+
+    # Only Debian's own node finds Debian's modules by itself.
+    export NODE_PATH=/usr/share/nodejs
+    require_version eslint v6.4.0
+    added_files '*.js' '*.mjs' '*.cjs' | xargs -r eslint --format unix --max-warnings 0
+
+    added=$(added_files '*.c')
     exec make -s -C "${top_builddir:?run by make check}" analyze FILES="${added//$'\n'/ }"
 fi
 
