@@ -124,6 +124,8 @@ describe_client(struct view *view, json_t *clients, struct client_list *list)
             view_text(client->command), "pid", client->pid, "address", view_text(client->address),
             "broker", client->node, "group", view_text(client->group), "connections",
             client->connections, "connected_ms", (json_int_t)client->connected_ms));
+    if (client->left_ms >= 0)
+        view_set(view, entry, "left_ms", json_integer(client->left_ms));
 
     json_t *topics = view_set(view, entry, "topics", json_array());
     while (!view->is_full && clients_next_topic(list)) {
@@ -145,7 +147,8 @@ view_clients(struct view *view)
 {
     struct api_request *r = &view->request;
     struct client_list *list;
-    int count = clients_begin(r->api, r->session, &r->arena, &list);
+    const char *writers_of = view->query->topic && *view->query->topic ? view->query->topic : NULL;
+    int count = clients_begin(r->api, r->session, writers_of, &r->arena, &list);
     if (count < 0)
         return count;
 

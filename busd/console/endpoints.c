@@ -52,6 +52,8 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
         (rc = http_parameter_int(r, "offset", 0, INT64_MAX, &query->offset)) < 0 ||
         (rc = http_parameter_int(r, "timestamp", 0, INT64_MAX, &query->timestamp)) < 0)
         return rc;
+    if ((rc = parse_i32(r, "value_start", 0, INT32_MAX, &query->value_start)) < 0)
+        return rc;
     if (query->offset >= 0 && query->timestamp >= 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "give either offset or timestamp, not both");
     query->search = http_parameter(r, "search");
@@ -99,12 +101,18 @@ start(struct http_request *r, struct view_request *v)
     const struct metadata_image *image = http_cluster(r);
     struct peer_console_request *query = &v->query;
     int32_t node = image->local_node;
-    *query = (struct peer_console_request){
-        .view = r->path + strlen("/api/"), .offset = -1, .timestamp = -1, .limit = DEFAULT_LIMIT};
+    *query = (struct peer_console_request){.view = r->path + strlen("/api/"),
+        .offset = -1,
+        .timestamp = -1,
+        .limit = DEFAULT_LIMIT,
+        .value_start = -1};
 
     view_builder *build = view_find(query->view);
     if (!build)
         return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such endpoint: see busd(8) for the list");
+
+    if (build == view_clients)
+        query->topic = http_parameter(r, "writers_of");
 
     int rc;
     if (build == view_records)

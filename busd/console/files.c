@@ -15,15 +15,18 @@
     X(console_css, "/console/console.css", WEB_DIR "/console.css", "text/css; charset=utf-8")      \
     X(icon_svg, "/console/icon.svg", WEB_DIR "/icon.svg", "image/svg+xml")                         \
     X(charts_js, "/console/charts.js", WEB_DIR "/charts.js", JAVASCRIPT)                           \
+    X(current_js, "/console/current.js", WEB_DIR "/current.js", JAVASCRIPT)                        \
     X(dom_js, "/console/dom.js", WEB_DIR "/dom.js", JAVASCRIPT)                                    \
     X(entries_js, "/console/entries.js", WEB_DIR "/entries.js", JAVASCRIPT)                        \
     X(format_js, "/console/format.js", WEB_DIR "/format.js", JAVASCRIPT)                           \
     X(jobs_js, "/console/jobs.js", WEB_DIR "/jobs.js", JAVASCRIPT)                                 \
+    X(kept_js, "/console/kept.js", WEB_DIR "/kept.js", JAVASCRIPT)                                 \
     X(main_js, "/console/main.js", WEB_DIR "/main.js", JAVASCRIPT)                                 \
     X(model_js, "/console/model.js", WEB_DIR "/model.js", JAVASCRIPT)                              \
     X(pages_js, "/console/pages.js", WEB_DIR "/pages.js", JAVASCRIPT)                              \
     X(records_js, "/console/records.js", WEB_DIR "/records.js", JAVASCRIPT)                        \
     X(scan_js, "/console/scan.js", WEB_DIR "/scan.js", JAVASCRIPT)                                 \
+    X(values_js, "/console/values.js", WEB_DIR "/values.js", JAVASCRIPT)                           \
     X(chart_min_js, "/console/chart.min.js", CHART_JS, JAVASCRIPT)
 
 /* Defines a string with the contents of the file. */

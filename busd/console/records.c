@@ -24,7 +24,8 @@ enum {
     DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
     VALUE_BYTES_MAX = 16 << 10,        /* longer values are truncated */
-    KEY_BYTES_MAX = 1 << 10,           /* the same for keys and for both parts of a header */
+    VALUE_PART_BYTES = 512 << 10,      /* instead, if the query has a value_start */
+    KEY_BYTES_MAX = 1 << 10,           /* for keys and for both parts of a header */
     HEADERS_MAX = 64,
     SEARCH_BYTES_MAX = 256, /* of the text to search for */
 };
@@ -40,6 +41,7 @@ struct records_job {
     struct open_txns open;
     int64_t expired_before; /* see find_expiry() */
     int64_t next_offset;    /* of the next record to add */
+    int32_t value_start;    /* of the part of each value to return; -1: its first bytes */
     int32_t records_left;
     int64_t bytes_left;
     size_t decompressed_bytes; /* so far */
@@ -88,6 +90,19 @@ describe_key(struct records_job *job, const struct record *record)
     return NULL;
 }
 
+/** Returns a value, or the part of it that the query selects, with the position of that part. */
+static json_t *
+describe_value(struct records_job *job, const struct record *record)
+{
+    if (job->value_start < 0 || record->value_bytes <= 0)
+        return describe_bytes(job, record->value, record->value_bytes, VALUE_BYTES_MAX);
+
+    int32_t start = min_i32(job->value_start, record->value_bytes);
+    json_t *part =
+        describe_bytes(job, record->value + start, record->value_bytes - start, VALUE_PART_BYTES);
+    return json_pack("{si si so}", "size", record->value_bytes, "start", start, "part", part);
+}
+
 /** Returns the status of a batch's transaction, or NULL if it has committed or there is none. */
 static const char *
 transaction_status(const struct records_job *job, const struct batch_header *header)
@@ -108,8 +123,8 @@ add_record(
 {
     json_t *entry = json_pack("{sI sI so so si s[] ss*}", "offset", (json_int_t)record->offset,
         "timestamp", (json_int_t)record->timestamp, "key", describe_key(job, record), "value",
-        describe_bytes(job, record->value, record->value_bytes, VALUE_BYTES_MAX), "header_count",
-        record->header_count, "headers", "transaction", transaction);
+        describe_value(job, record), "header_count", record->header_count, "headers", "transaction",
+        transaction);
     if (json_array_append_new(records, entry) < 0)
         return err_no_memory();
 
@@ -362,6 +377,7 @@ view_records(struct view *view)
     *job = (struct records_job){.job = {.run = run_job, .free = free_job},
         .slice = {.fd = -1},
         .expired_before = find_expiry(r, &topic->settings),
+        .value_start = query->value_start,
         .records_left = query->limit,
         .bytes_left = PAGE_BYTES,
         .search_bytes = search_bytes};

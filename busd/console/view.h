@@ -107,7 +107,7 @@ int view_cluster(struct view *view);
 /** Describes this broker: its resources and its problems. */
 int view_broker(struct view *view);
 
-/** Lists the clients of this broker. */
+/** Lists the clients of this broker, or only the writers of query->topic if that is given. */
 int view_clients(struct view *view);
 
 /** Lists all topics, with the leaders and replicas of their partitions. */

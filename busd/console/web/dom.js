@@ -4,6 +4,7 @@
 // or the value of an attribute: nothing in the console is ever parsed as HTML.
 
 import { count, visible } from "./format.js";
+import { choices, keptMap } from "./kept.js";
 
 /**
  * Describes an element: h("a.button", {href}, "text"). The properties are optional. They are
@@ -76,6 +77,12 @@ export function redraw() {
   dispatchEvent(new Event("redraw"));
 }
 
+/** Returns an event handler that sets one of the `choices`. */
+export const choose = (name, value) => () => {
+  choices.set(name, value);
+  redraw();
+};
+
 // ---- building blocks ---------------------------------------------------------------------------
 
 /** Returns the address of a page of the console. */
@@ -98,7 +105,7 @@ export function tile(label, value, note, kind = "") {
 }
 
 const ROWS_STEP = 100;
-const tableStates = new Map();
+const tableStates = keptMap("tables");
 
 /**
  * Describes a sortable table. A column has a `title`, a function `cell`, and optionally a function
@@ -143,9 +150,12 @@ export function table(id, allColumns, rows, emptyText) {
   ];
 }
 
-const filters = new Map();
+const filters = keptMap("filters");
 
-/** Returns a search `field`, and as `matches` the rows whose `text` contains what it holds. */
+/**
+ * Returns a search `field`, whether it `isFiltered`, and as `matches` the rows whose `text`
+ * contains what the field holds.
+ */
 export function filterRows(id, rows, text) {
   const filter = filters.get(id) ?? "";
   const oninput = (event) => {
@@ -153,10 +163,12 @@ export function filterRows(id, rows, text) {
     redraw();
   };
 
+  const word = filter.trim().toLowerCase();
   const properties = { type: "search", placeholder: "Filter", "aria-label": "Filter" };
   return {
     field: h("input", { ...properties, key: id, value: filter, oninput }),
-    matches: rows.filter((row) => text(row).toLowerCase().includes(filter.toLowerCase())),
+    isFiltered: word !== "",
+    matches: word ? rows.filter((row) => text(row).toLowerCase().includes(word)) : rows,
   };
 }
 

@@ -1,78 +1,47 @@
 // SPDX-License-Identifier: Apache-2.0
-// The current entries of a compacted topic: the newest record of each key, except tombstones.
-//
-// The page reads each partition backwards, so the first record that it finds for a key is the
-// current one. If it stops at the limit, some keys are missing, but no entry is out of date.
+// The page of the current entries of a compacted topic, which current.js finds.
 
+import { currentEntries } from "./current.js";
 import { address, badge, card, compare, empty, filterRows, h, link } from "./dom.js";
 import { muted, redraw, table } from "./dom.js";
-import { bytes, count, dateTime, timeOfDay } from "./format.js";
+import { bytes, count, dateTime, plural, timeOfDay } from "./format.js";
 import { model } from "./model.js";
-import { failures, preview } from "./records.js";
-import { fill, isGap, newScan, stop } from "./scan.js";
+import { preview } from "./records.js";
+import { isTruncated, readValue } from "./values.js";
 
-const RECORDS_MAX = 20000; // of all partitions
-const REQUEST_RECORDS = 500; // the most that busd allows
+const FILTER_BYTES_MAX = 64 << 20; // of the large values that are read for the filter
 
-/** Returns the current entries among the records that a cursor has read up to its newest gap. */
-function entriesOf({ parts, expiredBefore }) {
-  const newest = new Map();
-  for (const r of parts.slice(parts.findLastIndex(isGap) + 1)) {
-    if (!r.key || r.transaction === "aborted" || r.transaction === "open") continue;
+/** Returns the text of an entry that the filter searches. */
+function filterText(e) {
+  e.filterText ??= `${preview(e.key, Infinity)} ${preview(e.value, Infinity)}`;
+  return e.filterText;
+}
 
-    // busd truncates a long key, and then adds a checksum of the whole key.
-    newest.set(`${r.key.size} ${r.key.crc32c} ${r.key.base64}`, r);
+let isCompleting = false;
+
+/** Reads the truncated values in full, for the filter. Returns the number of those that remain. */
+function completeValues(topic, rows) {
+  const large = rows.filter((e) => (e.isLarge ??= isTruncated(e.value)));
+  const remaining = large.filter((e) => !e.isWhole);
+  const used = large.reduce((n, e) => n + (e.isWhole ? e.value.size : 0), 0);
+
+  // After a failure, an entry waits for the next poll. Each redraw starts the next entry.
+  const next = remaining.find((e) =>
+    e.triedMs !== model.updatedMs && used + e.value.size <= FILTER_BYTES_MAX);
+  if (next && !isCompleting) {
+    isCompleting = true;
+    next.triedMs = model.updatedMs;
+    readValue(topic.name, next)
+      .then((blob) => blob.text())
+      .then((text) => Object.assign(next, { isWhole: true, filterText: filterText(next) + text }))
+      .catch(() => {})
+      .then(() => {
+        isCompleting = false;
+        redraw();
+      });
   }
-  return [...newest.values()].filter((r) => r.value && r.timestamp >= expiredBefore);
+  return remaining.length;
 }
-
-const readers = new Map(); // by the id of each topic that the page shows
-
-addEventListener("hashchange", () => {
-  for (const { scan } of readers.values()) if (scan) stop(scan);
-  readers.clear();
-});
-
-async function read(reader, topic) {
-  const partitions = topic.partitions.map((p) => p.partition);
-  const scan = newScan(topic.name, partitions, null, "", REQUEST_RECORDS);
-  scan.count = RECORDS_MAX;
-  reader.scan = scan;
-  await fill(scan);
-
-  const { cursors } = scan;
-  reader.result = {
-    entries: cursors.flatMap(entriesOf),
-    isCut: cursors.some((cursor) => !cursor.error && cursor.parts.some(isGap)),
-    hasFailed: cursors.some((cursor) => cursor.error),
-    failures: failures(scan),
-    readMs: Date.now(),
-  };
-
-  // Pause for one poll for each request, so that an open page costs one request per poll on
-  // average. busd logs a denied request, so that is not repeated at all.
-  const requests = cursors.reduce((n, cursor) => n + cursor.requests, 0);
-  reader.pollsLeft = cursors.some((cursor) => cursor.isDenied) ? Infinity : requests;
-  reader.scan = null;
-  redraw();
-}
-
-/**
- * Returns the last result for a topic of the model, or null before the first. Reads the topic
- * again from time to time, as long as each draw calls this. The result has the `entries`, which are
- * records; `isCut` if the limit was reached; and `hasFailed` with the notices in `failures`.
- */
-export function currentEntries(topic) {
-  if (!readers.has(topic.id)) readers.set(topic.id, { pollsLeft: 0, result: null });
-  const reader = readers.get(topic.id);
-
-  if (reader.polledMs !== model.updatedMs) reader.pollsLeft--;
-  reader.polledMs = model.updatedMs;
-  if (!reader.scan && reader.pollsLeft <= 0) read(reader, topic);
-  return reader.result;
-}
-
-// ---- the page ----------------------------------------------------------------------------------
 
 function entryColumns(topic) {
   const href = ({ partition, offset }) =>
@@ -96,28 +65,26 @@ function entryColumns(topic) {
 }
 
 function entriesCard(topic, result) {
-  // Decoding and sorting are done once for each result, not at each draw.
-  result.rows ??= result.entries
-    .map((r) => ({ ...r, keyText: preview(r.key), valueText: preview(r.value) }))
-    .sort((a, b) => compare(a.keyText, b.keyText));
+  // Decoding is done once for each entry, and sorting once for each result.
+  for (const e of result.entries) {
+    e.keyText ??= preview(e.key);
+    e.valueText ??= preview(e.value);
+  }
+  result.rows ??= result.entries.sort((a, b) => compare(a.keyText, b.keyText));
 
-  const { rows, isCut, hasFailed, readMs } = result;
-  const { field, matches } = filterRows(topic.id, rows, (e) => `${e.keyText} ${e.valueText}`);
+  const { rows, isPartial, notices, readMs } = result;
+  const { field, matches, isFiltered } = filterRows(topic.id, rows, filterText);
+  const unsearched = isFiltered ? completeValues(topic, rows) : 0;
   const amount = `${count(rows.length)} ${rows.length === 1 ? "entry" : "entries"}`;
-  const onclick = () => {
-    readers.get(topic.id).pollsLeft = 0;
-    redraw();
-  };
+
+  let emptyText = rows.length > 0 ? "Nothing matches." : "There are no entries.";
+  if (isPartial || unsearched > 0) emptyText = "Nothing was found so far.";
 
   return card("Current entries", field,
-    h("div.toolbar",
-      muted(`${isCut || hasFailed ? "At least " : ""}${amount} at ${timeOfDay(readMs)}.`),
-      h("button.button", { name: "refresh", onclick }, "Refresh")),
-    h("div.omissions", result.failures, isCut && h("div.notice.warn",
-      "The list is cut off to limit the load on busd. Keys that were not written recently are ",
-      "missing.")),
-    table("entries", entryColumns(topic), matches,
-      rows.length > 0 ? "Nothing matches." : "No entries were found."));
+    h("div.toolbar", muted(`${isPartial ? "At least " : ""}${amount} at ${timeOfDay(readMs)}.`)),
+    h("div.omissions", notices, unsearched > 0 && h("div.notice.warn",
+      `The filter has seen only the start of ${plural(unsearched, "large value")}.`)),
+    table("entries", entryColumns(topic), matches, emptyText));
 }
 
 export function entriesPage(parameters) {

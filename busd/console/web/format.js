@@ -26,8 +26,14 @@ export function duration(ms) {
   if (ms == null) return UNKNOWN;
 
   const units = [["d", 86400000], ["h", 3600000], ["min", 60000], ["s", 1000]];
-  const [name, size] = units.find(([, size]) => ms >= 2 * size) ?? ["ms", 1];
-  return `${count(Math.floor(ms / size))} ${name}`;
+  const index = units.findIndex(([, size]) => ms >= 2 * size);
+  const [name, size] = units[index] ?? ["ms", 1];
+  const text = `${count(Math.floor(ms / size))} ${name}`;
+
+  // Without the next unit, a small number would be up to a third too small.
+  const [nextName, nextSize] = units[index + 1] ?? [];
+  const remainder = index >= 0 && ms < 10 * size && Math.floor((ms % size) / nextSize);
+  return remainder > 0 ? `${text} ${remainder} ${nextName}` : text;
 }
 
 /** Returns "2026-01-31 14:00:05.123" in the browser's time zone. */

@@ -5,12 +5,13 @@
 // with the user's rights: the values of those jobs, the scheduled jobs from TOPIC.later, and the
 // dead ones from the dead-letter topic.
 
-import { address, badge, card, empty, h, muted, redraw, table } from "./dom.js";
-import { currentEntries } from "./entries.js";
+import { currentEntries } from "./current.js";
+import { address, badge, card, choose, empty, h, muted, redraw, table } from "./dom.js";
 import { UNKNOWN, count, dateTime, duration } from "./format.js";
+import { choices } from "./kept.js";
 import { FORBIDDEN, LATER_SUFFIX, get, model } from "./model.js";
 import { failures, fieldText, letterHeader, preview } from "./records.js";
-import { fill, merge, newScan } from "./scan.js";
+import { fill, mayRecover, merge, newScan } from "./scan.js";
 
 const JOBS_MAX = 100; // of each state
 const REQUESTS_MAX = 32; // for values, in one poll
@@ -74,7 +75,7 @@ async function readDelivered(list, queue) {
   } catch (error) {
     list.isDenied = error.cause === FORBIDDEN;
     const text = `Cannot list the running and failed jobs: ${error.message}.`;
-    list.delivered = { jobs: [], notices: h("div.notice.bad.name", text) };
+    list.delivered = { jobs: [], isPartial: true, notices: h("div.notice.bad.name", text) };
     return;
   }
 
@@ -90,7 +91,7 @@ async function readDelivered(list, queue) {
     page.is_partial && h("div.notice.warn",
       "The leader of a partition has not responded, so running jobs and errors may be missing."),
   ];
-  list.delivered = { jobs, notices };
+  list.delivered = { jobs, notices, isPartial: page.is_denied || page.is_partial };
 }
 
 // ---- dead and scheduled jobs -------------------------------------------------------------------
@@ -102,7 +103,7 @@ async function readLetters(list, queue) {
   if (list.letters?.version === version) return;
 
   const partitions = topic?.partitions.map((p) => p.partition) ?? [];
-  const scan = newScan(topic?.name, partitions, { offset: 0 }, queue.name, JOBS_MAX);
+  const scan = newScan(topic?.name, partitions, null, queue.name, JOBS_MAX);
   scan.count = JOBS_MAX;
   await fill(scan);
 
@@ -122,12 +123,12 @@ async function readLetters(list, queue) {
   const isCut = letters.length < records.length && records.length === JOBS_MAX ||
     gaps.some(({ cursor }) => !cursor.error);
 
-  const mayRecover = scan.cursors.some((cursor) => cursor.error && !cursor.isDenied);
   list.letters = {
-    version: mayRecover ? null : version,
+    version: mayRecover(scan) ? null : version,
     jobs: letters.map(describe),
+    isPartial: isCut || scan.cursors.some((cursor) => cursor.error),
     notices: [failures(scan), isCut && h("div.notice.warn.name",
-      `Only the oldest records of ${topic.name} were read, so dead jobs may be missing.`)],
+      `Only the newest records of ${topic.name} were read, so dead jobs may be missing.`)],
   };
 }
 
@@ -139,19 +140,17 @@ function scheduled(queue, name) {
   const result = currentEntries(topic);
   if (!result) return null;
 
+  const dueMs = (r) => (r.dueMs ??= parseInt(fieldText(r.key)));
   result.jobs ??= result.entries
-    .map((r) => ({ r, id: fieldText(r.key) }))
-    .sort((a, b) => parseInt(a.id) - parseInt(b.id))
+    .sort((a, b) => dueMs(a) - dueMs(b))
     .slice(0, JOBS_MAX)
-    .map(({ r, id }) => ({
-      id: jobId(queue, name, id),
+    .map((r) => ({
+      id: jobId(queue, name, fieldText(r.key)),
       state: "scheduled", topic: topic.name, partition: r.partition, offset: r.offset,
-      attempts: 0, dueMs: parseInt(id), value: preview(r.value),
+      attempts: 0, dueMs: dueMs(r), value: preview(r.value),
     }));
 
-  const cut = `Only the newest records of ${topic.name} were read, so earlier jobs may be missing.`;
-  const notices = [result.failures, result.isCut && h("div.notice.warn.name", cut)];
-  return { jobs: result.jobs, notices };
+  return result;
 }
 
 // ---- the list ----------------------------------------------------------------------------------
@@ -190,17 +189,18 @@ const COLUMNS = [
   { title: "Value", cell: (job) => h("code.name", job.value ?? "…") },
 ];
 
-let chosenState = "all";
+const chosenState = () => choices.get("state") ?? "all";
 
 function stateButtons() {
-  const button = (name) => {
-    const onclick = () => {
-      chosenState = name;
-      redraw();
-    };
-    return h("button", { name, onclick, "aria-pressed": String(name === chosenState) }, name);
-  };
+  const button = (name) => h("button",
+    { name, onclick: choose("state", name), "aria-pressed": String(name === chosenState()) }, name);
   return h("div.segments.states", ["all", ...Object.keys(STATES)].map(button));
+}
+
+/** Returns the number of the queue's dead letters if its page has found them all, or else null. */
+export function countLetters() {
+  const letters = shown?.letters;
+  return letters?.jobs.length < JOBS_MAX && !letters.isPartial ? letters.jobs.length : null;
 }
 
 /** Describes the first jobs of each state. Each draw of the queue's page calls this. */
@@ -217,15 +217,19 @@ export function jobsCard(queue) {
   const all = sources.flatMap((source) => source.jobs.filter((job) =>
     source !== shown.delivered || job.state !== "dead" || !lettered.has(job.id)));
 
-  const states = chosenState === "all" ? Object.keys(STATES) : [chosenState];
+  const chosen = chosenState();
+  const states = chosen === "all" ? Object.keys(STATES) : [chosen];
   const lists = states.map((state) => all.filter((job) => job.state === state).slice(0, JOBS_MAX));
-  const names = chosenState === "all" ? "running, failed or scheduled" : chosenState;
-  const omitsNew = states.includes("waiting") && queue.waiting.value > 0;
+  const omitsNew = states.includes("waiting") && queue.waiting.value !== 0;
+
+  let emptyText = `No ${chosen === "all" ? "running, failed or scheduled" : chosen} job was found.`;
+  if (chosen === "waiting" && omitsNew) emptyText = "None of the waiting jobs has failed before.";
+  if (sources.some((source) => source.isPartial)) emptyText = "Unknown: the list is incomplete.";
 
   return card("Jobs", stateButtons(),
     h("div.omissions", sources.map((source) => source.notices)),
-    table("jobs", COLUMNS, lists.flat(), `No ${names} job was found.`),
+    table("jobs", COLUMNS, lists.flat(), emptyText),
     omitsNew && h("footer", muted("A waiting job is listed only if it has failed before.")),
-    lists.some((jobs) => jobs.length === JOBS_MAX) &&
-      h("footer", muted(`The list has the first ${JOBS_MAX} jobs of each state.`)));
+    lists.some((jobs) => jobs.length === JOBS_MAX) && h("footer", muted(
+      `Up to ${JOBS_MAX} jobs of each state are listed: the next scheduled, the newest dead.`)));
 }

@@ -5,6 +5,7 @@ import { freeCharts } from "./charts.js";
 import { address, empty, h, muted, render } from "./dom.js";
 import { entriesPage } from "./entries.js";
 import { timeOfDay } from "./format.js";
+import { keepPlace } from "./kept.js";
 import { isCluster, model, poll } from "./model.js";
 import { clientsPage, groupPage, groupsPage, queuesPage } from "./pages.js";
 import { overviewPage, topicPage, topicsPage, transactionsPage } from "./pages.js";
@@ -96,12 +97,12 @@ function draw() {
   const [tab, page] = PAGES.get(name);
   document.title = `${tab} · shmbus`;
 
-  render(document.getElementById("console"), [
+  keepPlace(() => render(document.getElementById("console"), [
     header(tab),
     h("div.notices", { role: "status" }, notices()),
     h("main", { key: name, class: model.error ? "stale" : "" },
       model.cluster ? page(parameters) : !model.error && empty("Loading…")),
-  ]);
+  ]));
   freeCharts();
 }
 
@@ -119,9 +120,9 @@ addEventListener("hashchange", () => {
   // The last poll has not fetched the data of such a page, so do not wait for the timer.
   if (timer && PAGES_WITH_OWN_DATA.includes(route().name)) refresh();
   draw();
-  scrollTo(0, 0);
 });
 addEventListener("redraw", draw);
+addEventListener("visibilitychange", draw);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 draw();
 refresh();

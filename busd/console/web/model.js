@@ -25,6 +25,9 @@ export const model = {
   error: null, // why the last poll failed; the other members are then out of date
 };
 
+/** The age of the newest record if there were records, but all are deleted. It sorts as oldest. */
+export const ALL_DELETED = Number.MAX_VALUE;
+
 export const LATER_SUFFIX = ".later";
 
 /** Returns true for a topic that holds the state of busd, or the scheduled jobs of a topic. */
@@ -73,7 +76,7 @@ async function getEntries(view, parameters, key, lists) {
 }
 
 /** Adds what a broker reports about itself. Sets `error` if anything is missing. */
-async function askBroker(broker, page) {
+async function askBroker(broker, page, name) {
   const where = { broker: broker.id };
   Object.assign(broker, { problems: [], groups: [], offsets: [], clients: null });
 
@@ -82,6 +85,10 @@ async function askBroker(broker, page) {
     broker.offsets = await getPages("offsets", where);
     if (PAGES_WITH_CLIENTS.includes(page))
       broker.clients = await getEntries("clients", where, "index", ["topics"]);
+    if (page === "topic") {
+      const list = await getEntries("clients", { ...where, writers_of: name }, "index", ["topics"]);
+      broker.lastWriter = { topic: name, ...list.find((client) => client.left_ms != null) };
+    }
     if (page === "transactions")
       broker.transactions = await getEntries(page, where, "producer_id", ["partitions"]);
     broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
@@ -163,6 +170,7 @@ function summarizeTopic(topic, before) {
     if (p.log) setRates(p, sample, p.log);
     p.sample = p.log ?? sample;
 
+    p.newestAgeMs = p.log?.newest_age_ms ?? (p.log?.end_offset > 0 ? ALL_DELETED : null);
     p.isOffline = p.leader < 0;
     p.isUnderReplicated = !p.isOffline && p.isr.length < p.replicas.length - p.adding.length;
   }
@@ -175,7 +183,7 @@ function summarizeTopic(topic, before) {
   topic.offline = topic.partitions.filter((p) => p.isOffline).length;
   topic.underReplicated = topic.partitions.filter((p) => p.isUnderReplicated).length;
 
-  const ages = topic.partitions.map((p) => p.log?.newest_age_ms).filter((ms) => ms != null);
+  const ages = topic.partitions.map((p) => p.newestAgeMs).filter((ms) => ms != null);
   topic.newestAgeMs = ages.sort(compare)[0];
 
   topic.recordHistory = remember(`records ${topic.id}`, topic.recordRate);
@@ -199,7 +207,15 @@ function summarizeGroup(group, topics) {
     row.owner = owners.get(`${row.partition} ${row.topic}`);
   }
 
+  // A member may own a partition for which the group has never committed.
   const assigned = group.members.flatMap((member) => member.assignment ?? []);
+  for (const row of group.offsets) owners.delete(`${row.partition} ${row.topic}`);
+  const uncommitted = assigned.flatMap(({ topic, partitions }) => partitions.map((partition) => ({
+    topic, partition, owner: owners.get(`${partition} ${topic}`),
+    end: topics.get(topic)?.partitions[partition]?.log?.end_offset,
+  })));
+  group.partitions = [...group.offsets, ...uncommitted.filter((row) => row.owner)];
+
   group.topics = [...new Set([...group.offsets, ...assigned].map((row) => row.topic))].sort();
 
   // A group that has committed nothing has no lag that could be known.
@@ -208,7 +224,7 @@ function summarizeGroup(group, topics) {
 }
 
 /** Adds up the jobs of a share group. The dead ones include those whose letters are written. */
-function summarizeQueue(queue, topics) {
+function summarizeQueue(queue, topics, groups) {
   const terms = (name) => queue.offsets.map((row) => row[name]);
   for (const state of ["waiting", "running", "delayed"]) queue[state] = sum(terms(state));
 
@@ -219,6 +235,10 @@ function summarizeQueue(queue, topics) {
 
   const letters = topics.get(queue.dead_letter_topic)?.records ?? 0;
   queue.dead = sum([...terms("dead"), letters]);
+
+  // Only the letters themselves say to which queue they belong.
+  queue.dead.isShared = letters.value > 0 &&
+    groups.some((g) => g.name !== queue.name && g.dead_letter_topic === queue.dead_letter_topic);
   queue.oldestMs = terms("oldest_ms").filter((ms) => ms != null).sort(compare).at(-1);
 }
 
@@ -234,7 +254,7 @@ function update(cluster, topicList) {
   cluster.brokers.forEach((broker) => addOffsets(topics, broker));
   topics.forEach((topic) => summarizeTopic(topic, model.topics.get(topic.name)));
   groups.forEach((group) => summarizeGroup(group, topics));
-  groups.forEach((group) => group.type === "share" && summarizeQueue(group, topics));
+  groups.forEach((group) => group.type === "share" && summarizeQueue(group, topics, groupList));
 
   const total = (name) => sum(topicList.filter((t) => !isInternal(t)).map((t) => t[name]));
   model.total = { recordRate: total("recordRate"), byteRate: total("byteRate") };
@@ -264,7 +284,7 @@ export async function poll(page, parameters) {
     const [topics] = await Promise.all([
       getEntries("topics", {}, "id", ["partitions"]),
       updateSettings(page, parameters.get("name")),
-      ...cluster.brokers.map((broker) => askBroker(broker, page)),
+      ...cluster.brokers.map((broker) => askBroker(broker, page, parameters.get("name"))),
     ]);
     update(cluster, topics);
   } catch (error) {

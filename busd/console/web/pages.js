@@ -2,11 +2,12 @@
 // The pages that show the model: the overview, topics, groups, queues, transactions and clients.
 
 import { chart } from "./charts.js";
-import { address, compare, h, redraw } from "./dom.js";
+import { address, choose, compare, h } from "./dom.js";
 import { badge, card, empty, filterRows, link, muted, table, tile } from "./dom.js";
 import * as format from "./format.js";
-import { jobsCard } from "./jobs.js";
-import { isCluster, isInternal, model, sum } from "./model.js";
+import { countLetters, jobsCard } from "./jobs.js";
+import { choices } from "./kept.js";
+import { ALL_DELETED, isCluster, isInternal, model, sum } from "./model.js";
 
 const { UNKNOWN, byteRate, bytes, compact, count, duration, plural, rate } = format;
 
@@ -15,7 +16,9 @@ const MAP_TOPICS_MAX = 12;
 const MAP_REPLICAS_MAX = 48; // for one topic and broker
 
 /** Formats a sum. */
-function total({ value, isPartial }, formatter) {
+function total({ value, isPartial, isShared }, formatter) {
+  if (isShared)
+    return h("span", { title: "Other queues share the dead-letter topic" }, "≤ ", count(value));
   if (value == null || !isPartial) return formatter(value);
   return h("span", { title: "Not everything could be counted" }, "≥ ", formatter(value));
 }
@@ -75,6 +78,18 @@ const consumerGroups = () => [...model.groups.values()].filter((group) => group.
 const mayLackGroups = () =>
   model.brokers.some((broker) => broker.error && broker.has_roles && !broker.fenced) ||
   model.topics.get("__consumer_offsets")?.offline > 0;
+
+/** Returns the text for an empty list, which proves nothing if a broker has not responded. */
+const noneOf = (what, mayLack = mayLackGroups()) =>
+  mayLack ? `The ${what} are unknown, because data is missing.` : `There are no ${what}.`;
+
+/** Describes a tile with a sum over groups, which is unknown if all of them may be missing. */
+function groupsTile(label, terms, note) {
+  if (terms.length === 0 && mayLackGroups()) return tile(label, UNKNOWN, "unknown");
+
+  const all = sum(terms);
+  return tile(label, total({ ...all, isPartial: all.isPartial || mayLackGroups() }, count), note);
+}
 
 // ---- brokers and replicas ----------------------------------------------------------------------
 
@@ -193,9 +208,8 @@ const rateTile = () =>
 
 function lagTile(groups) {
   // A group without commits has no lag, and must not make the sum partial.
-  const lag = sum(groups.filter((group) => group.offsets.length > 0).map((group) => group.lag));
-  lag.isPartial ||= mayLackGroups();
-  return tile("Consumer lag", total(lag, count), `in ${plural(groups.length, "group")}`);
+  const lags = groups.filter((group) => group.offsets.length > 0).map((group) => group.lag);
+  return groupsTile("Consumer lag", lags, `in ${plural(groups.length, "group")}`);
 }
 
 function clusterOverview() {
@@ -232,9 +246,9 @@ function healthTile({ hasAnswered, problems, uptime_ms: uptimeMs }) {
 }
 
 function jobsTile(queues) {
-  const jobs = (state) => sum(queues.map((queue) => queue[state]));
-  return tile("Waiting jobs", total(jobs("waiting"), count),
-    [total(jobs("running"), count), ` running in ${plural(queues.length, "queue")}`]);
+  const jobs = (state) => queues.map((queue) => queue[state]);
+  return groupsTile("Waiting jobs", jobs("waiting"),
+    [total(sum(jobs("running")), count), ` running in ${plural(queues.length, "queue")}`]);
 }
 
 /** Describes a card with the rows of the highest `rank`, and a link to the page that has all. */
@@ -245,7 +259,8 @@ function summaryCard(title, columns, rows, rank, hasOthers = false) {
   // The rows keep the order of their names, so that they do not change places at each poll.
   return card(title,
     (hasOthers || rows.length > top.size) && h("a", { href: address(page) }, `All ${page}`),
-    table(`top-${page}`, columns, rows.filter((row) => top.has(row)), `There are no ${page}.`));
+    table(`top-${page}`, columns, rows.filter((row) => top.has(row)),
+      noneOf(page, page === "queues" && mayLackGroups())));
 }
 
 function resources(broker) {
@@ -285,8 +300,6 @@ export const overviewPage = () => (isCluster() ? clusterOverview() : singleOverv
 
 // ---- settings ----------------------------------------------------------------------------------
 
-let showsDefaults = false;
-
 /** Adds "(7 d)" to a value such as 604800000. */
 function settingValue({ value, unit }) {
   const formatter = { ms: duration, bytes }[unit];
@@ -301,10 +314,8 @@ function settingsCard(kind, name, applies = () => true) {
     return card("Settings", null, empty("Loading…"));
   if (settings.error) return card("Settings", null, empty(h("span.name", settings.error.message)));
 
-  const onclick = () => {
-    showsDefaults = !showsDefaults;
-    redraw();
-  };
+  const showsDefaults = choices.get("defaults");
+  const onclick = choose("defaults", !showsDefaults);
   const button = h("button.button", { name: "defaults", onclick },
     showsDefaults ? "Hide defaults" : "Show defaults");
 
@@ -338,6 +349,7 @@ function topicKind(topic) {
 /** busd dates records about once a second, so a smaller age says nothing. */
 function newestAge(ms) {
   if (ms == null) return UNKNOWN;
+  if (ms === ALL_DELETED) return muted("deleted");
   return ms < 2000 ? "now" : `${duration(ms)} ago`;
 }
 
@@ -359,13 +371,9 @@ const topicColumns = () => [
   numberColumn("Newest", (t) => t.newestAgeMs, newestAge, isCluster()),
 ];
 
-let showsInternal = false;
-
 export function topicsPage() {
-  const onclick = () => {
-    showsInternal = !showsInternal;
-    redraw();
-  };
+  const showsInternal = choices.get("internal");
+  const onclick = choose("internal", !showsInternal);
   const internal = model.topics.size - userTopics().length;
   const label = `${showsInternal ? "Hide" : "Show"} ${plural(internal, "internal topic")}`;
   const button = h("button.button", { name: "internal", onclick }, label);
@@ -422,7 +430,7 @@ export function topicPage(parameters) {
     numberColumn("End offset", (p) => p.log?.end_offset, count),
     numberColumn("Size", (p) => p.log?.bytes, bytes, true),
     numberColumn("Records/s", (p) => p.recordRate, rate, true),
-    numberColumn("Newest", (p) => p.log?.newest_age_ms, newestAge, true),
+    numberColumn("Newest", (p) => p.newestAgeMs, newestAge),
   ];
 
   // A group may read several topics. This page shows only its lag in this one.
@@ -444,7 +452,8 @@ export function topicPage(parameters) {
     h("div.pair", recordChart([topic]), byteChart([topic])),
     card("Partitions", isCluster() && roleLegend(), table("partitions", columns, topic.partitions)),
     topicClientsCard(topic),
-    groups.length > 0 && card("Groups", null, table("readers", groupColumns(), groups)),
+    (groups.length > 0 || mayLackGroups()) &&
+      card("Groups", null, table("readers", groupColumns(), groups, noneOf("groups"))),
     settingsCard("topic", topic.name),
   ];
 }
@@ -494,14 +503,16 @@ const queueColumns = () => [
 function queueTiles(queue) {
   const topic = queue.dead_letter_topic;
   const letters = topic && h("a.name", { href: address("records", { topic }) }, topic);
+  const own = queue.dead.isShared ? countLetters() : null;
+  const dead = own == null ? queue.dead : sum([...queue.offsets.map((row) => row.dead), own]);
   return h("div.tiles",
     tile("Waiting", total(queue.waiting, count),
       queue.oldestMs != null && `oldest unfinished job: ${duration(queue.oldestMs)}`),
     tile("Running", total(queue.running, count), `on ${plural(queue.members.length, "worker")}`),
     tile("Delayed", total(queue.delayed, count), "until a retry"),
     tile("Scheduled", total(queue.scheduled, count), "for a later time"),
-    tile("Dead", total(queue.dead, count), letters || "no dead-letter topic",
-      queue.dead.value > 0 ? "warn" : ""));
+    tile("Dead", total(dead, count), letters || "no dead-letter topic",
+      dead.value > 0 ? "warn" : ""));
 }
 
 const jobColumns = () => [
@@ -535,7 +546,7 @@ export function groupsPage() {
   return [
     lagChart(groups, "group"),
     links.length > 0 && card("Links", null, table("links", linkColumns(), links)),
-    listCard("Groups", groupColumns(), groups, (g) => g.name, "There are no groups."),
+    listCard("Groups", groupColumns(), groups, (g) => g.name, noneOf("groups")),
   ];
 }
 
@@ -543,7 +554,7 @@ export function queuesPage() {
   const queues = allQueues();
   return [
     jobChart(queues, "queue"),
-    listCard("Queues", queueColumns(), queues, (q) => q.name, "There are no queues."),
+    listCard("Queues", queueColumns(), queues, (q) => q.name, noneOf("queues")),
     h("p.note", "A service is listed too: its requests are the jobs of a queue."),
   ];
 }
@@ -568,7 +579,7 @@ export function groupPage(parameters) {
     { title: isQueue ? "Topics" : "Partitions", cell: assignment },
   ];
 
-  const next = ({ topic, partition, offset }) =>
+  const next = ({ topic, partition, offset }) => offset == null ? muted("never") :
     h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
       count(offset));
   const offsets = [
@@ -589,14 +600,16 @@ export function groupPage(parameters) {
     isQueue ? queueTiles(group) : h("div.tiles",
       tile("Lag", total(group.lag, count), "records not yet committed"),
       tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),
-      tile("Partitions", count(group.offsets.length), `in ${plural(group.topics.length, "topic")}`),
+      tile("Partitions", count(group.partitions.length),
+        `in ${plural(group.topics.length, "topic")}`),
       isCluster() && tile("Coordinator", `broker ${group.coordinator}`)),
     isQueue && jobsCard(group),
     isQueue ? jobChart([group]) : lagChart([group]),
     card(isQueue ? "Workers" : "Members", null,
       table("members", members, group.members, "None is connected.")),
     card("Offsets", null,
-      table(isQueue ? "shares" : "offsets", offsets, group.offsets, "The group has no offsets.")),
+      table(isQueue ? "shares" : "offsets", offsets, group.partitions,
+        "The group has no offsets.")),
     group.type !== "classic" &&
       settingsCard("group", group.name, (s) => s.name.startsWith("consumer.") !== isQueue),
   ];
@@ -630,18 +643,19 @@ export function transactionsPage() {
   const text = (t) => [t.id, t.producer_id, ...t.partitions.map((p) => p.topic)].join(" ");
   const isLoading = model.brokers.every((broker) => !broker.transactions);
   return listCard("Transactions", columns, rows, text,
-    isLoading ? "Loading…" : "There are no transactional ids that you may see.");
+    isLoading && !mayLackGroups() ? "Loading…" : noneOf("transactional ids that you may see"));
 }
 
 // ---- clients -----------------------------------------------------------------------------------
+
+const clientKey = (c) => JSON.stringify([c.broker, c.user, c.client_id, c.pid, c.address]);
 
 /** Lists the clients. A process that uses several brokers is reported by each, but listed once. */
 function allClients() {
   const clients = new Map();
   for (const broker of model.brokers) {
     for (const client of broker.clients ?? []) {
-      const { user, client_id: id, pid, address: peer } = client;
-      const key = JSON.stringify([client.broker, user, id, pid, peer]);
+      const key = clientKey(client);
       if (!clients.has(key)) clients.set(key, { ...client, uses: new Map() });
 
       const merged = clients.get(key);
@@ -687,7 +701,28 @@ const clientColumns = () => [
   numberColumn("Connected", (c) => c.connected_ms, duration, true),
 ];
 
-const unlessLoading = (text) => (model.brokers.some((b) => b.clients) ? text : "Loading…");
+function noClients(text) {
+  if (model.brokers.some((b) => b.error && b.has_roles && !b.clients))
+    return noneOf("clients", true);
+  return model.brokers.some((b) => b.clients) ? text : "Loading…";
+}
+
+/** Describes the writer that has left a topic last, unless it is among the connected `clients`. */
+function lastWriter(name, clients) {
+  const [last] = model.brokers
+    .map((broker) => broker.lastWriter)
+    .filter((writer) => writer?.topic === name && writer.left_ms != null)
+    .sort((a, b) => a.left_ms - b.left_ms);
+  if (!last || clients.some((client) => clientKey(client) === clientKey(last))) return null;
+
+  const facts = [`user ${last.user}`, last.address || (last.pid >= 0 && `pid ${last.pid}`),
+    isCluster() && `on broker ${last.broker}`];
+  const time = format.dateTime(model.updatedMs - last.left_ms).slice(0, 19);
+  return h("footer", { id: "last-writer" },
+    h("span.name", "Last writer to leave: ", h("b.name", last.client_id || UNKNOWN),
+      ` (${facts.filter(Boolean).join(", ")})`),
+    muted(`left ${duration(last.left_ms)} ago, at ${time}`));
+}
 
 /** Describes the clients that use a topic, whether or not they are in a group. */
 function topicClientsCard({ name }) {
@@ -695,8 +730,11 @@ function topicClientsCard({ name }) {
     .map((client) => ({ ...client, topics: client.topics.filter((use) => use.name === name) }))
     .filter((client) => client.topics.length > 0);
 
-  return card("Writers and readers", null, table("topic-clients", clientColumns(), clients,
-    unlessLoading("No client that you may see uses this topic.")));
+  return card("Writers and readers",
+    muted("connected now; after a restart of busd, a writer appears when it sends"),
+    table("topic-clients", clientColumns(), clients,
+      noClients("No client that you may see uses this topic.")),
+    lastWriter(name, clients));
 }
 
 export function clientsPage() {
@@ -704,7 +742,7 @@ export function clientsPage() {
     [c.client_id, c.user, c.command, c.address, c.group, ...c.topics.map((t) => t.name)].join(" ");
   return [
     listCard("Clients", clientColumns(), allClients(), text,
-      unlessLoading("There are no clients.")),
+      noClients("There are no clients.")),
     h("p.note", "The clients of other users are listed only for super users, or with an ACL to " +
       "describe the cluster."),
   ];

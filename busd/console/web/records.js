@@ -1,10 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
 // The record browser. Its query is in the address, so that it can be bookmarked.
 
-import { address, badge, card, empty, h, muted, redraw } from "./dom.js";
+import { address, badge, card, choose, empty, h, muted, redraw } from "./dom.js";
 import { bytes, count, dateTime, plural, ranges } from "./format.js";
+import { choices, visit } from "./kept.js";
 import { isInternal, model } from "./model.js";
-import { PAGE_RECORDS, fill, follow, isOpen, merge, newScan, stop } from "./scan.js";
+import { PAGE_RECORDS, fill, follow, isOpen, mayRecover, merge, newScan } from "./scan.js";
+import { retry, stop } from "./scan.js";
+import { decode, download } from "./values.js";
 
 const FORMATS = { auto: "Auto", text: "Text", json: "JSON", hex: "Hex" };
 const STARTS = { newest: "Newest", oldest: "Oldest", offset: "Offset", timestamp: "Time" };
@@ -14,7 +17,8 @@ const PREVIEW_BYTES = 240;
 
 let shown = {}; // the `query`, its `scan`, and whether it `isLive`
 let chosenStart = null; // in the form, before it is submitted
-let format = "auto";
+
+const chosenFormat = () => choices.get("format") ?? "auto";
 
 function reset() {
   if (shown.scan) stop(shown.scan);
@@ -24,7 +28,10 @@ function reset() {
 
 addEventListener("hashchange", reset);
 
-/** Starts the scan, again if the topic was recreated or extended, and advances a live tail. */
+/**
+ * Starts the scan, again if the topic was recreated or extended. Later, advances a live tail, and
+ * repeats the requests that have failed.
+ */
 function update(query) {
   const topic = model.topics.get(query.topic);
   const shape = `${topic?.id} ${topic?.partitions.length}`;
@@ -37,18 +44,17 @@ function update(query) {
     if (shown.scan) stop(shown.scan);
     const scan = newScan(query.topic, query.partition ? [Number(query.partition)] : all,
       start && { [start]: query[start] }, query.search ?? "");
-    Object.assign(shown, { query, shape, scan });
+    Object.assign(shown, { query, shape, scan, isLive: visit().isLive, polledMs: model.updatedMs });
     fill(scan).then(redraw);
-  } else if (shown.isLive && !shown.scan.isBusy && shown.followedMs !== model.updatedMs) {
+  } else if (!shown.scan.isBusy && shown.polledMs !== model.updatedMs) {
     // Every redraw comes here, also the one below. Read only once for each poll of the model.
-    shown.followedMs = model.updatedMs;
-    follow(shown.scan, topic?.partitions ?? []).then(redraw);
+    shown.polledMs = model.updatedMs;
+    if (shown.isLive) follow(shown.scan, topic?.partitions ?? []).then(redraw);
+    else if (mayRecover(shown.scan)) retry(shown.scan).then(redraw);
   }
 }
 
 // ---- keys and values ---------------------------------------------------------------------------
-
-const decode = (field) => Uint8Array.from(atob(field.base64), (c) => c.charCodeAt(0));
 
 /** Returns the bytes as text, or null if `fatal` is set and they are not UTF-8. */
 function toText(data, { fatal, isCut }) {
@@ -88,7 +94,7 @@ function prettyJson(text) {
   const tokens = text.match(/"(?:[^"\\]|\\.)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s{}[\],:]+/gs);
 
   // A short value stays on one line, unless JSON was asked for.
-  const isOneLine = format === "auto" && text.length <= 110;
+  const isOneLine = chosenFormat() === "auto" && text.length <= 110;
   let depth = 0;
   const newLine = () => (isOneLine ? " " : "\n" + "  ".repeat(Math.min(depth, 20)));
 
@@ -103,7 +109,7 @@ function prettyJson(text) {
 }
 
 /** Returns the bytes of a field, and its text unless it is to be shown in hexadecimal. */
-function inspect(field, as = format, maxBytes = Infinity) {
+function inspect(field, as = chosenFormat(), maxBytes = Infinity) {
   const data = decode(field).subarray(0, maxBytes);
   const isCut = data.length < field.size;
 
@@ -120,13 +126,27 @@ function shortField(field) {
 }
 
 /** Returns the start of a key or a value as text for a cell of a table. */
-export function preview(field) {
+export function preview(field, maxBytes = PREVIEW_BYTES) {
   if (!field) return "null";
-  const { data, isCut, text } = inspect(field, "auto", PREVIEW_BYTES);
+  const { data, isCut, text } = inspect(field, "auto", maxBytes);
   return `${text ?? toHex(data)}${isCut ? "…" : ""}`;
 }
 
-function value(field) {
+function downloadButton(topic, r) {
+  const onclick = async () => {
+    r.downloadError = await download(topic, r).catch((error) => error.message);
+    r.format = null; // describes the record again
+    redraw();
+  };
+  return [
+    h("button.button", { name: "download", onclick }, `Download ${bytes(r.value.size)}`),
+    r.downloadError && h("span.name.error", `Cannot download the value: ${r.downloadError}.`),
+  ];
+}
+
+function value(topic, r) {
+  const field = r.value;
+  const format = chosenFormat();
   if (!field) return h("pre.muted", "null");
   if (field.size === 0) return h("pre.muted", "empty");
 
@@ -134,7 +154,8 @@ function value(field) {
   const json = text !== null && format !== "text" && !isCut ? prettyJson(text) : null;
   return [
     text === null ? h("pre.hex", hexDump(data)) : h("pre", json ?? text),
-    isCut && muted(`Only the first ${bytes(data.length)} are shown.`),
+    isCut && h("div.list.cut", muted(`Only the first ${bytes(data.length)} are shown.`),
+      downloadButton(topic, r)),
     format === "json" && !json && !isCut && muted("This value is not JSON."),
   ];
 }
@@ -169,7 +190,7 @@ function record(topic, r) {
       r.key && h("span", muted("key "), shortField(r.key)), r.headers.map(header),
       more > 0 && badge(`${count(more)} more headers`), originLink(r),
       r.value && h("span.size.muted.minor", bytes(r.value.size))),
-    value(r.value));
+    value(topic, r));
 }
 
 // ---- the page ----------------------------------------------------------------------------------
@@ -187,8 +208,9 @@ function go(query) {
 
 function onSubmit(event) {
   event.preventDefault();
-  const { topic, partition, start, position, search } =
+  const { topic, partition, start, position, search: text } =
     Object.fromEntries(new FormData(event.target));
+  const search = text.trim();
 
   const query = { topic, ...(partition && { partition }), ...(search && { search }) };
   if (start === "oldest" || start === "offset") query.offset = position ?? 0;
@@ -232,18 +254,15 @@ function form(query) {
 
 function formatButtons() {
   const button = ([name, text]) => {
-    const onclick = () => {
-      format = name;
-      redraw();
-    };
-    return h("button", { name, onclick, "aria-pressed": String(name === format) }, text);
+    const onclick = choose("format", name);
+    return h("button", { name, onclick, "aria-pressed": String(name === chosenFormat()) }, text);
   };
   return h("div.segments", Object.entries(FORMATS).map(button));
 }
 
 /** Reads on, to show the page that ends with the record number `end` of the scan. */
 function turnTo(end, isLive = false) {
-  shown.isLive = isLive;
+  shown.isLive = visit().isLive = isLive;
   shown.scan.count = end;
   fill(shown.scan).then(redraw);
   redraw();
@@ -315,15 +334,20 @@ function results() {
   const { scan } = shown;
   const { records, gaps, hasMore } = merge(scan);
   // While requests are outstanding, their gaps are not omissions.
-  if (!scan.isBusy) shown.omissions = omissions(shown, gaps);
+  if (!scan.isBusy) {
+    shown.omissions = omissions(shown, gaps);
+    shown.hasFailed = scan.cursors.some((cursor) => cursor.error);
+  }
 
+  const format = chosenFormat();
   const elements = records.slice(scan.count - PAGE_RECORDS).map((r) => {
     // Decoding is repeated only when the format changes, not at each poll.
     if (r.format !== format) Object.assign(r, { format, element: record(scan.topic, r) });
     return r.element;
   });
 
-  const emptyText = scan.isBusy && !shown.isLive ? "Loading…" : "No records were found.";
+  let emptyText = scan.isBusy && !shown.isLive ? "Loading…" : "No records were found.";
+  if (shown.hasFailed) emptyText = "The records are unknown.";
   return [
     toolbar(shown, hasMore),
     h("div.omissions", shown.omissions),

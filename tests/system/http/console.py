@@ -4,7 +4,6 @@
 import datetime
 import re
 import sys
-import urllib.parse
 
 import browser
 import cluster
@@ -45,12 +44,7 @@ def produce(brokers, topic, partition, records):
     harness.until(attempt, "an acknowledgment")
 
 
-def go(page, name, /, **parameters):
-    page.evaluate(f"location.hash = '#/{name}?{urllib.parse.urlencode(parameters)}'")
-
-
-def rows(page, table):
-    return [re.split(r"\s*\t\s*", row.strip()) for row in page.texts(f"#{table} tbody tr")]
+go, rows = browser.Browser.go, browser.Browser.rows
 
 
 def row(page, table, first_cell):
@@ -393,12 +387,9 @@ def test_entries(page, brokers):
     assert "4 entries at" in page.text() and not page.texts(".omissions .notice"), page.text()
     assert_inert(page)
 
-    # The older keys are now beyond the limit. One of them is deleted, and must not reappear.
-    produce(brokers, "table", 0, [(now, b"busy", b"%d" % n, []) for n in range(22000)])
     produce(brokers, "table", 0, [(now, b"replaced", None, [])])
-    page.click("[name=refresh]")
-    page.wait_for_text("The list is cut off", "At least 1 entry")
-    assert entries_shown(page) == {"busy": "21999"}
+    del expected["replaced"]
+    page.until(lambda: entries_shown(page) == expected, "the deletion")
     first.busctl("topic", "delete", "table")
 
 
@@ -422,8 +413,31 @@ def test_entries_after_compaction(page, brokers):
     )
     go(page, "entries", topic="sparse")
     page.wait_for_text("3,001 entries at")
-    assert "cut off" not in page.text()
+    assert not page.texts(".omissions .notice"), page.text()
     page.evaluate("window.fetch = realFetch; 0")
+
+
+def test_other_leader(page, brokers, tmp_path):
+    """The last writer and a large value are fetched from the broker that leads the partition."""
+    first, second, third = brokers
+    assignments = [{"PartitionIndex": 0, "BrokerIds": [2]}]
+    topic = {"Name": "far", "NumPartitions": -1, "ReplicationFactor": -1, "Configs": []}
+    with connection.Client(second.socket) as client:
+        client.call("CreateTopics", 7, Topics=[{**topic, "Assignments": assignments}])
+    value = "0123456789" * 60000
+    third.busctl("produce", "far", "-X", "client.id=boiler", stdin=value + "\n")
+
+    def writers():
+        found = first.json("topic", "describe", "far")[0]["writers"]
+        return [(w["client_id"], w["broker"], w["state"]) for w in found]
+
+    harness.until(lambda: writers() == [("boiler", 3, "last writer")], "the last writer")
+    go(page, "topic", name="far")
+    page.wait_for_text("Last writer to leave: boiler", "on broker 3)")
+    go(page, "records", topic="far")
+    page.wait_for_text("Download")
+    assert page.download("[name=download]", tmp_path / "far-0-0.bin") == value.encode()
+    first.busctl("topic", "delete", "far")
 
 
 def test_dark_and_narrow(page):
@@ -457,6 +471,8 @@ def test_brokers_die(page, brokers):
     go(page, "")
     third.kill()
     page.wait_for_text("2 of 3", "Data of broker 3 is missing", "under-replicated", "Hint")
+    page.until(lambda: re.search(r"Broker 3 \(\S+:\d+\) does not respond", page.text()), "its name")
+    page.until(lambda: re.search(r"Under-replicated partitions: (?!__c)", page.text()), "a topic")
     page.until(lambda: len(page.texts("#map td:nth-child(4) .behind")) >= 3, "the lost replicas")
     go(page, "topic", name="t")
     page.until(lambda: "1,200" in page.texts(".tile .value"), "the offsets from the new leader")
@@ -493,6 +509,15 @@ def test_offline_partition(page, brokers):
     third.kill()
     go(page, "records", topic="lone")
     page.wait_for_text("Cannot read partition 1: ", "alive")
+
+
+def test_no_quorum(page, brokers):
+    """Without the other brokers, an empty list is shown as unknown."""
+    brokers.node(2).kill()
+    go(page, "queues")
+    page.wait_for_text("The queues are unknown")
+    go(page, "topic", name="lone")
+    page.wait_for_text("The groups are unknown", "The clients are unknown")
 
 
 def test_one_broker(page):

@@ -270,6 +270,8 @@ def test_acls(brokers):
     with connection.Client(brokers.node(2).socket) as client:
         client.call("ApiVersions", 0)
         assert entries(brokers, "clients") and not entries(brokers, "clients", login=ANNA)
+    assert any("left_ms" in writer for writer in entries(brokers, "clients", writers_of="odd"))
+    assert not entries(brokers, "clients", writers_of="odd", login=ANNA)
     for broker in brokers:
         state = get(first, "cluster", broker=broker.node, login=ANNA)
         assert state["user"] == "anna" and "host" not in state["brokers"][0], state

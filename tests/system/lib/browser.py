@@ -8,8 +8,10 @@
 import contextlib
 import importlib.util
 import os
+import re
 import shutil
 import tempfile
+import urllib.parse
 
 import harness
 import pytest
@@ -21,6 +23,7 @@ NEEDS = [
 ]
 TIMEOUT_S = 3 * harness.TIMEOUT_S
 POLL_S = 0.1
+DOWN = "\ue015"  # the arrow key, for press()
 OPTIONS = (
     "--headless --no-first-run --disable-gpu --disable-dev-shm-usage --disable-extensions"
     " --disable-background-networking --disable-component-update --no-proxy-server"
@@ -83,6 +86,10 @@ class Browser(contextlib.ExitStack):
     def open(self, url):
         self._driver.get(url)
 
+    def go(self, name, /, **parameters):
+        """Opens a page of the console."""
+        self.evaluate(f"location.hash = '#/{name}?{urllib.parse.urlencode(parameters)}'")
+
     def emulate(self, width, height, scheme="light", scale=1):
         metrics = {"width": width, "height": height, "deviceScaleFactor": scale, "mobile": False}
         self.call("Emulation.setDeviceMetricsOverride", **metrics)
@@ -94,6 +101,10 @@ class Browser(contextlib.ExitStack):
         # The page replaces its elements at each poll, so one script must both find and read them.
         script = "return Array.from(document.querySelectorAll(arguments[0]), (e) => e.innerText)"
         return self._driver.execute_script(script, selector)
+
+    def rows(self, table):
+        """Returns the texts of the cells of the table with this id."""
+        return [re.split(r"\s*\t\s*", row.strip()) for row in self.texts(f"#{table} tbody tr")]
 
     def text(self):
         return "".join(self.texts("body"))
@@ -124,6 +135,16 @@ class Browser(contextlib.ExitStack):
             control.value = arguments[1];
             for (const type of ["input", "change"]) control.dispatchEvent(new Event(type));"""
         self._driver.execute_script(script, selector, str(value))
+
+    def press(self, keys):
+        """Types into the element that has the focus."""
+        self._driver.switch_to.active_element.send_keys(keys)
+
+    def download(self, selector, path):
+        """Clicks an element, and returns the bytes of the file `path` that the page then saves."""
+        self.call("Browser.setDownloadBehavior", behavior="allow", downloadPath=str(path.parent))
+        self.click(selector)
+        return self.until(lambda: path.exists() and path.read_bytes(), path.name)
 
     def screenshot(self, path):
         self._driver.save_screenshot(str(path))

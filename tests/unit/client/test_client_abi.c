@@ -60,7 +60,7 @@ static const struct {
     AT(bus_client_info, group, 32), AT(bus_client_info, topics, 40),
     AT(bus_client_info, topic_count, 48), AT(bus_client_info, connected_ms, 56),
     AT(bus_client_info, pid, 64), AT(bus_client_info, node_id, 68),
-    AT(bus_client_info, connections, 72),
+    AT(bus_client_info, connections, 72), AT(bus_client_info, left_ms, 80),
     SIZE(bus_config_info, 88),
     AT(bus_config_info, name, 0), AT(bus_config_info, type, 8),
     AT(bus_config_info, default_value, 16), AT(bus_config_info, range, 24),

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * `topic describe`: shows the partitions, offsets, replicas and settings of topics.
+ * `topic describe`: shows the partitions, offsets, replicas, writers and settings of topics.
  */
+#include "base/clock.h"
 #include "base/topic_id.h"
 #include "busctl/cli/command.h"
 #include "busctl/cli/replicas.h"
@@ -62,6 +63,38 @@ put_partitions(struct ctl *ctl, struct bus *bus, const char *topic, const struct
 
     bus_cluster_free(&cluster);
     return code;
+}
+
+static int
+put_writers(struct ctl *ctl, struct bus *bus, const char *topic)
+{
+    struct bus_clients *writers;
+    struct bus_client_info writer;
+    int rc = bus_writers_fetch(bus, topic, &writers);
+    if (rc < 0)
+        return ctl_fail_bus(ctl, rc, topic);
+    if (rc > 0)
+        ctl_note(ctl, "%s may have other writers: a broker has not responded", topic);
+
+    out_list(ctl->out, "writers");
+    for (size_t i = 0; bus_clients_get(writers, i, &writer) == 0; i++) {
+        bool has_left = writer.connections == 0;
+        out_object(ctl->out, NULL);
+        out_text(ctl->out, "client_id", *writer.client_id ? writer.client_id : NULL);
+        out_text(ctl->out, "user", writer.user);
+        out_offset(ctl->out, "pid", writer.pid);
+        out_text(ctl->out, "address", *writer.address ? writer.address : NULL);
+        out_integer(ctl->out, "broker", writer.node_id);
+        out_text(ctl->out, "state", has_left ? "last writer" : "connected");
+        if (has_left)
+            out_time(ctl->out, "left", clock_wall_ms() - writer.left_ms);
+        else
+            out_none(ctl->out, "left");
+        out_end(ctl->out);
+    }
+    out_end(ctl->out);
+    bus_clients_free(&writers);
+    return CTL_OK;
 }
 
 static void
@@ -138,6 +171,8 @@ describe(struct ctl *ctl, struct bus *bus, const char *name, bool all, bool *fir
     int code = put_partitions(ctl, bus, name, topics);
     bus_topics_free(&topics);
     if (code == CTL_OK)
+        code = put_writers(ctl, bus, name);
+    if (code == CTL_OK)
         code = put_settings(ctl, bus, name, all);
     out_end(ctl->out);
     return code;
@@ -167,7 +202,7 @@ const struct command command_topic_describe = {
     .group = "topic",
     .name = "describe",
     .arguments = "TOPIC...",
-    .text = "Show the partitions, offsets, replicas and non-default settings of topics.",
+    .text = "Show the partitions, offsets, replicas, writers and non-default settings of topics.",
     .options = options,
     .examples = examples,
     .first = OPT_TOPIC,

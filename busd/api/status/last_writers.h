@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * For each topic, the writer whose connection to this broker has ended last. When a topic falls
+ * silent, that says which program has stopped, and when. It is kept only in memory.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef API_STATUS_LAST_WRITERS_H
+#define API_STATUS_LAST_WRITERS_H
+
+#include "api/status/clients.h"
+#include "base/hash.h"
+#include "protocol/wire.h"
+
+struct last_writer {
+    struct uuid topic_id;
+    int64_t closed_ms;         /* monotonic */
+    struct client_info client; /* at that time */
+    UT_hash_handle hh;         /* in api.last_writers */
+    char strings[];            /* of `client` */
+};
+
+/** Replaces the last writer of a topic by a copy of `client`. Without memory, it then has none. */
+void last_writers_set(
+    struct api *api, const struct uuid *topic_id, const struct client_info *client);
+
+/** Returns the last writer of a topic, or NULL. It is valid until the next last_writers_set(). */
+struct last_writer *last_writers_find(const struct api *api, const struct uuid *topic_id);
+
+/** Frees all last writers. */
+void last_writers_clear(struct api *api);
+
+#endif
