@@ -218,7 +218,7 @@ assert_input(const char *separator, const char *const *chunks, const char *const
     char *record;
     size_t size, seen = 0;
     CU_ASSERT_EQUAL_FATAL(pipe(fds), 0);
-    CU_ASSERT_EQUAL_FATAL(input_init(&input, fds[0], separator, strlen(separator)), 0);
+    CU_ASSERT_EQUAL_FATAL(input_init(&input, fds[0], separator, strlen(separator), NULL), 0);
 
     for (int status; (status = input_next(&input, &record, &size)) != INPUT_END;) {
         if (status == INPUT_RECORD) {
