@@ -301,7 +301,7 @@ tools_busctl_busctl_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tools
 tools_busctl_busctl_LDADD = $(LIBBUSCTL) $(LIBBUS_LAYERS)
 tools_busctl_busctl_CFLAGS = $(AM_CFLAGS) $(CRYPTO_CFLAGS) $(SNAPPY_CFLAGS)
 tools_busctl_busctl_LDFLAGS = $(AM_LDFLAGS) -Wl,--as-needed
-tools_busctl_busctl_SOURCES = tools/busctl/main.c tools/busctl/on_demand.c
+tools_busctl_busctl_SOURCES = tools/busctl/main.c tools/busctl/cli/on_demand.c
 
 # The documents use the installed name.
 tools/busctl/shmbusctl:
