@@ -269,7 +269,7 @@ test_input_grows(void)
     struct input input;
     char *record;
     size_t size, largest = 0;
-    CU_ASSERT_EQUAL_FATAL(input_init(&input, fileno(file), "\n", 1), 0);
+    CU_ASSERT_EQUAL_FATAL(input_init(&input, fileno(file), "\n", 1, NULL), 0);
     for (int status; (status = input_next(&input, &record, &size)) != INPUT_END;) {
         if (status == INPUT_MORE)
             CU_ASSERT_EQUAL_FATAL(input_fill(&input), 0);
