@@ -4,12 +4,15 @@
  *
  *     streams COUNT plain|large|callback flush|crash [LINGER_MS]
  *     streams PARTITIONS overflow crash
+ *     streams COUNT threads crash
  *     streams COUNT send|loan|paced sleeps
  */
 #include <bus/bus.h>
 
 #include <err.h>
+#include <pthread.h>
 #include <signal.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -115,6 +118,35 @@ print_sleeps(struct bus *bus, struct bus_topic *topic, const char *kind, long co
     check(bus_consumer_close(&consumer, -1));
 }
 
+struct thread_work {
+    struct bus_topic *topic;
+    _Atomic long remaining; /* records, for all threads together */
+};
+
+static void *
+send_each(void *arg)
+{
+    struct thread_work *work = arg;
+    while (atomic_fetch_sub_explicit(&work->remaining, 1, memory_order_relaxed) > 0)
+        check(bus_send(work->topic, &(struct bus_message){.value = "x", .value_size = 1}, NULL));
+    return NULL;
+}
+
+/* Calls bus_send() on eight threads, and ends the process without another flush. */
+static void
+send_on_threads(struct bus_topic *topic, long count)
+{
+    enum { THREADS = 8 };
+    struct thread_work work = {topic, count};
+    pthread_t threads[THREADS];
+    for (int i = 0; i < THREADS; i++)
+        if (pthread_create(&threads[i], NULL, send_each, &work) != 0)
+            errx(1, "cannot start a thread");
+    for (int i = 0; i < THREADS; i++)
+        pthread_join(threads[i], NULL);
+    raise(SIGKILL);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -132,6 +164,8 @@ main(int argc, char **argv)
     long count = strtol(argv[1], NULL, 10);
     if (strcmp(argv[2], "overflow") == 0)
         overflow(topic, count);
+    if (strcmp(argv[2], "threads") == 0)
+        send_on_threads(topic, count);
     if (strcmp(argv[3], "sleeps") == 0) {
         print_sleeps(bus, topic, argv[2], count);
         count = 0;

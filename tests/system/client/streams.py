@@ -55,6 +55,24 @@ def test_stream_without_linger():
     stream(5000, "callback", "crash", 0)
 
 
+@pytest.mark.direct
+def test_threads_share_flushes():
+    """Eight threads in bus_send() share their flushes, and all their records are durable.
+
+    They form two groups that take turns, so a flush releases about four threads."""
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        fault = "before:fdatasync:1+:delay:20"
+        env = bus.environment(fault=fault, extra={"BUS_SOCKET": str(bus.socket)})
+        done = bus.run(PROGRAM, 120, "threads", "crash", env=env)
+        assert done.returncode == -signal.SIGKILL, done.stderr
+
+        flushes = (bus.directory / "faults").read_text().count(" fdatasync ")
+        assert 120 / 8 <= flushes <= 120 / 3
+        assert bus.busctl("consume", "-e", "--durable", "t").stdout.split() == ["x"] * 120
+
+
 def test_slow_preallocation():
     """A crash loses no record that had to wait for space.
 
