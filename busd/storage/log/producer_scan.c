@@ -324,10 +324,7 @@ init_scan(struct producer_scan *scan, struct log *log)
 {
     const struct producer_state_ops *ops = &log->manager->producer_ops;
     pthread_mutex_lock(&log->mutex);
-    /* Checking a CRC means copying the whole batch. An unreplicated memory topic has no time for
-     * that, and no disk that could have corrupted it. */
-    *scan = (struct producer_scan){
-        .log = log, .from = -1, .verifies = !log->in_memory || log_is_replicated(log)};
+    *scan = (struct producer_scan){.log = log, .from = -1, .verifies = log_verifies_headers(log)};
     pthread_mutex_unlock(&log->mutex);
     if (ops->apply)
         scan->from = ops->scanned_offset(ops->context, log);
