@@ -7,6 +7,7 @@
 #include "base/bytes.h"
 #include "base/check.h"
 #include "base/err.h"
+#include "base/list.h"
 #include "metadata/image_internal.h"
 #include "metadata/offsets_topic.h"
 #include "metadata/replica_set.h"
@@ -159,9 +160,8 @@ compare_topic_id(const void *id, const void *item)
     return memcmp(id, &(*(struct topic_image *const *)item)->id, sizeof(struct uuid));
 }
 
-/** Returns the index of the first topic whose name is not less than `name`. */
-static size_t
-lower_bound_by_name(const struct metadata_image *image, const char *name)
+size_t
+image_lower_bound(const struct metadata_image *image, const char *name)
 {
     return array_lower_bound(
         name, image->by_name, image->topic_count, sizeof *image->by_name, compare_topic_name);
@@ -177,7 +177,7 @@ lower_bound_by_id(const struct metadata_image *image, const struct uuid *id)
 struct topic_image *
 image_find_topic(const struct metadata_image *image, const char *name)
 {
-    size_t at = lower_bound_by_name(image, name);
+    size_t at = image_lower_bound(image, name);
     if (at == image->topic_count || strcmp(image->by_name[at]->name, name) != 0)
         return NULL;
     return image->by_name[at];
@@ -227,6 +227,46 @@ remove_at(struct topic_image **list, size_t count, size_t at)
     memmove(list + at, list + at + 1, (count - at - 1) * sizeof list[0]);
 }
 
+/* Returns true if a setting of the topic T.x lists a name other than T. */
+static bool
+lists_unrelated_name(const struct topic_image *topic, enum topic_setting id)
+{
+    const char *name =
+        settings_is_set(&topic->settings, id) ? settings_text(&topic->settings, id) : "";
+    while (*name) {
+        size_t length = strcspn(name, ",");
+        if (strncmp(topic->name, name, length) != 0 || topic->name[length] != '.')
+            return true;
+        name += length + (name[length] == ',');
+    }
+    return false;
+}
+
+static void
+index_origins(struct metadata_image *image, struct topic_image *topic)
+{
+    topic->prev = topic->next = NULL;
+    if (lists_unrelated_name(topic, TOPIC_ACCESS_PARENT) ||
+        lists_unrelated_name(topic, TOPIC_ACCESS_SOURCES))
+        DL_APPEND(image->with_unrelated_origin, topic);
+}
+
+static void
+unindex_origins(struct metadata_image *image, struct topic_image *topic)
+{
+    if (topic->prev)
+        DL_DELETE(image->with_unrelated_origin, topic);
+}
+
+void
+image_swap_topic_settings(
+    struct metadata_image *image, struct topic_image *topic, struct settings *settings)
+{
+    unindex_origins(image, topic);
+    settings_swap(&topic->settings, settings);
+    index_origins(image, topic);
+}
+
 void
 image_add_topic(struct metadata_image *image, struct topic_image *topic)
 {
@@ -234,8 +274,9 @@ image_add_topic(struct metadata_image *image, struct topic_image *topic)
     size_t count = image->topic_count;
     MUST(count < image->by_name_capacity && count < image->by_id_capacity);
 
-    insert_at(image->by_name, count, lower_bound_by_name(image, topic->name), topic);
+    insert_at(image->by_name, count, image_lower_bound(image, topic->name), topic);
     insert_at(image->by_id, count, lower_bound_by_id(image, &topic->id), topic);
+    index_origins(image, topic);
     image->topic_count++;
     image->partition_total += topic->partition_count;
 }
@@ -243,13 +284,14 @@ image_add_topic(struct metadata_image *image, struct topic_image *topic)
 void
 image_remove_topic(struct metadata_image *image, struct topic_image *topic)
 {
-    size_t at_name = lower_bound_by_name(image, topic->name);
+    size_t at_name = image_lower_bound(image, topic->name);
     size_t at_id = lower_bound_by_id(image, &topic->id);
     MUST(at_name < image->topic_count && at_id < image->topic_count);
     MUST(image->by_name[at_name] == topic && image->by_id[at_id] == topic);
 
     remove_at(image->by_name, image->topic_count, at_name);
     remove_at(image->by_id, image->topic_count, at_id);
+    unindex_origins(image, topic);
     image->topic_count--;
     MUST(image->partition_total >= topic->partition_count);
     image->partition_total -= topic->partition_count;
@@ -512,7 +554,7 @@ keep_address(struct metadata_image *snapshot, struct topic_image *topic)
 {
     struct topic_image **by_id = &snapshot->by_id[lower_bound_by_id(snapshot, &topic->id)];
     struct topic_image *newer = *by_id;
-    snapshot->by_name[lower_bound_by_name(snapshot, newer->name)] = *by_id = topic;
+    snapshot->by_name[image_lower_bound(snapshot, newer->name)] = *by_id = topic;
     SWAP(struct topic_image, *topic, *newer);
     topic_image_free(&newer);
 }
@@ -546,11 +588,15 @@ image_install(struct metadata_image *image, struct metadata_image *snapshot,
 
     SWAP(struct metadata_image, *image, *snapshot);
 
-    /* The layers of settings still point to their parents in `snapshot`. */
+    /* The layers of settings still point to their parents in `snapshot`, and the list to topics
+     * that keep_address() has freed. */
+    image->with_unrelated_origin = NULL;
     image->cluster_settings.parent = &image->shared_static;
     image_set_local_node(image, snapshot->local_node);
-    for (size_t i = 0; i < image->topic_count; i++)
+    for (size_t i = 0; i < image->topic_count; i++) {
         image->by_name[i]->settings.parent = &image->settings;
+        index_origins(image, image->by_name[i]);
+    }
 
     struct metadata_delta delta = {.type = METADATA_SNAPSHOT, .image = image, .committed = true};
     changed(context, &delta);

@@ -67,6 +67,7 @@ struct topic_image {
     int32_t partition_count;
     struct partition_info *partitions; /* owned */
     struct settings settings;          /* inherits from the image's settings */
+    struct topic_image *prev, *next;   /* in with_unrelated_origin; `prev` is NULL otherwise */
 };
 
 /** A broker of the cluster. */
@@ -158,6 +159,9 @@ struct metadata_image {
     struct topic_image **by_id;   /* the same topics, sorted by id */
     size_t topic_count;
     size_t by_name_capacity, by_id_capacity;
+    /* The topics with an origin (see origin.h) that their name does not begin with, such as the
+     * dead-letter topic of several queues. All others follow their origins in `by_name`. */
+    struct topic_image *with_unrelated_origin;
     struct node_info *nodes; /* owned; sorted by id */
     size_t node_count, node_capacity;
     int64_t partition_total; /* sum over all topics */
@@ -217,6 +221,9 @@ struct topic_image *image_find_topic_by_id(
 
 /** Returns the topic at `index` in name order (borrowed), or NULL past the end. */
 struct topic_image *image_topic_at(const struct metadata_image *image, size_t index);
+
+/** Returns the index of the first topic whose name is not less than `name`, or topic_count. */
+size_t image_lower_bound(const struct metadata_image *image, const char *name);
 
 /** Returns partition `index` of a topic (borrowed), or NULL if it does not exist. */
 const struct partition_info *image_find_partition(const struct topic_image *topic, int32_t index);

@@ -26,6 +26,10 @@ void image_add_topic(struct metadata_image *image, struct topic_image *topic);
 /** Removes a topic from the image. Ownership passes to the caller. */
 void image_remove_topic(struct metadata_image *image, struct topic_image *topic);
 
+/** Exchanges the settings of a topic in the image with `settings`. */
+void image_swap_topic_settings(
+    struct metadata_image *image, struct topic_image *topic, struct settings *settings);
+
 /** Reserves capacity so that the next image_set_node() cannot fail. Returns 0 or NO_MEMORY. */
 int image_reserve_node(struct metadata_image *image);
 

@@ -370,9 +370,9 @@ check_new_origin(const struct api_request *r, const char *name)
 
     /* Creating T makes it the origin of an existing topic such as T.dead, by the name alone.
      * Nothing changes for a topic that has already recorded T as its origin. */
-    for (size_t i = 0; i < image->topic_count; i++) {
-        const struct topic_image *topic = image_topic_at(image, i);
-        if (!origin_is_implied(topic, name) || origin_is_recorded(topic, name))
+    struct dependent_iter dependents = dependents_of(image, name);
+    for (const struct topic_image *topic; (topic = dependent_next(&dependents));) {
+        if (origin_is_recorded(topic, name))
             continue;
 
         struct acl_action action =

@@ -5,6 +5,7 @@
 
 #include "base/err.h"
 #include "lib/metadata_apply.h"
+#include "metadata/origin.h"
 #include "metadata/pack.h"
 #include "unit/unit.h"
 
@@ -432,9 +433,88 @@ test_deletion_entry(void)
     image_fini(&image);
 }
 
+static void
+test_collisions(void)
+{
+    struct metadata_image image;
+    init_with_node(&image);
+    const char *names[] = {"a.b_c", "a_b.d", "a.b", "a.bb.c", "_a", "a_b.c.", "a.b.c_d"};
+    for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
+        CU_ASSERT_EQUAL(create(&image, names[i], i + 1, 1), 0);
+
+    const char *similar[] = {"a_b.c", "a.b.c", "a_b_c", "a.b_d", "a_b", ".a", "a.b_c_"};
+    for (unsigned i = 0; i < sizeof similar / sizeof *similar; i++)
+        CU_ASSERT_EQUAL(create(&image, similar[i], 99, 1), -BUS_ERR_INVALID_TOPIC_EXCEPTION);
+    image_fini(&image);
+}
+
+static void
+set_sources(struct metadata_image *image, unsigned number, const char *sources)
+{
+    struct setting_change change = {"access.sources", sources, SETTING_OP_SET};
+    struct metadata_record record = {
+        .type = METADATA_TOPIC_ALTER, .id = id_of(number), .settings = &change, .setting_count = 1};
+    CU_ASSERT_EQUAL(apply(image, &record), 0);
+}
+
+static void
+expect_dependents(const struct metadata_image *image, const char *origin, const char *expected)
+{
+    char names[100] = "", *end = names;
+    struct dependent_iter iter = dependents_of(image, origin);
+    for (const struct topic_image *topic; (topic = dependent_next(&iter));)
+        end += snprintf(end, sizeof names - (size_t)(end - names), "%.20s ", topic->name);
+    CU_ASSERT_STRING_EQUAL(names, expected);
+}
+
+static int
+load_into(void *image, const struct image_entry *entry)
+{
+    return image_load_entry(image, entry);
+}
+
+static void
+ignore_delta(void *context, const struct metadata_delta *delta)
+{
+    (void)context;
+    (void)delta;
+}
+
+static void
+test_dependents(void)
+{
+    struct metadata_image image, snapshot;
+    init_with_node(&image);
+    const char *names[] = {"dead", "q.own", "q", "q.dead", "q.other", "q-x.dead", "qq.dead"};
+    for (unsigned i = 0; i < sizeof names / sizeof *names; i++)
+        CU_ASSERT_EQUAL(create(&image, names[i], i + 1, 1), 0);
+    expect_dependents(&image, "q", "q.dead ");
+
+    /* Only a topic that its name does not lead to is visited for every origin. */
+    set_sources(&image, 2, "q");
+    CU_ASSERT_PTR_NULL(image.with_unrelated_origin);
+    set_sources(&image, 1, "r,q");
+    expect_dependents(&image, "q", "q.dead q.own dead ");
+
+    image_init(&snapshot, NULL);
+    CU_ASSERT_EQUAL(image_encode(&image, load_into, &snapshot), 0);
+    set_sources(&image, 1, "");
+    expect_dependents(&image, "r", "");
+    image_install(&image, &snapshot, ignore_delta, NULL);
+    image_fini(&snapshot);
+    expect_dependents(&image, "r", "dead ");
+
+    struct metadata_record deletion = {.type = METADATA_TOPIC_DELETE, .id = id_of(1)};
+    CU_ASSERT_EQUAL(apply(&image, &deletion), 0);
+    CU_ASSERT_PTR_NULL(image.with_unrelated_origin);
+    image_fini(&image);
+}
+
 static const struct unit_case cases[] = {
     {"names are checked at their limits", test_names},
     {"topics are found by name, id and index", test_create_and_find},
+    {"names that differ only in . and _ collide", test_collisions},
+    {"the dependents of a topic are found without a scan", test_dependents},
     {"invalid topic creations are rejected", test_create_rejections},
     {"the delta takes ownership of a deleted topic", test_delete},
     {"partitions can only be added, and existing ones keep their state", test_add_partitions},
