@@ -4,8 +4,9 @@
 # the compiler's flags as arguments. FILES selects sources, as patterns from the top of the tree.
 #
 # The whole product takes too long for each change. So `make check-style`, which passes no arguments,
-# selects the sources that were added after 0.5.0, tests included. It also runs eslint, with the
-# rules in .eslintrc.json, on the JavaScript files among them.
+# selects the C and C++ sources that were added after 0.5.0, tests included. A new C header is checked
+# with the sources that include it, and a new C++ header by itself. It also runs eslint, with the
+# rules in .eslintrc.json, on the new JavaScript files.
 . "$(dirname "$0")/files.sh"
 
 require_version clang-tidy 14.0.6
@@ -22,7 +23,7 @@ if [ $# -eq 0 ]; then
     require_version eslint v6.4.0
     added_files '*.js' '*.mjs' '*.cjs' | xargs -r eslint --format unix --max-warnings 0
 
-    added=$(added_files '*.c')
+    added=$(added_files '*.c' '*.cc' '*.cpp' '*.hpp')
     exec make -s -C "${top_builddir:?run by make check}" analyze FILES="${added//$'\n'/ }"
 fi
 
@@ -37,6 +38,12 @@ analyze() {
     local flags=(-fno-caret-diagnostics -Xclang -analyzer-config -Xclang max-nodes=10000)
 
     case $1 in
+    *.c) flags+=(-std=c11) ;;
+    *) flags+=(-xc++ -std=c++20 -Ibindings/cpp/include) ;;
+    esac
+
+    case $1 in
+    *.cc | *.cpp | *.hpp) ;;
     libbus/base/err.c | tools/busctl/cli/context.c) ;; # they define the functions that analyze.h wraps
     tools/busctl/*) flags+=(-include tests/lint/analyze.h -DANALYZE_BUSCTL) ;;
     *) flags+=(-include tests/lint/analyze.h) ;;

@@ -36,7 +36,7 @@ check-style:
 
 # The script runs at the top of the source tree, so the paths are absolute.
 analyze: $(BUILT_SOURCES)
-	@FILES='$(FILES)' $(BASH) $(srcdir)/tests/lint/analyze.sh -std=c11 -D_GNU_SOURCE $(DEFS) \
+	@FILES='$(FILES)' $(BASH) $(srcdir)/tests/lint/analyze.sh -D_GNU_SOURCE $(DEFS) \
 		-Ilibbus -Ibusd -Itools -Itests -I$(abs_builddir) -I$(abs_builddir)/libbus -I$(abs_builddir)/busd \
 		$(RAFT_CFLAGS) $(PYTHON_CPPFLAGS) $(MOSQUITTO_CPPFLAGS) $(CPPFLAGS) \
 		-DWEB_DIR='""' -DCHART_JS='""'
