@@ -32,6 +32,9 @@ end_alternative(struct pattern_cost *cost)
     cost->total.ambiguities += can_be_empty && group->has_empty_alternative;
     group->has_empty_alternative |= can_be_empty;
     group->can_start_be_empty = group->can_last_be_empty = true;
+
+    group->max_anchors = max_i64(group->max_anchors, cost->total.anchors);
+    cost->total.anchors = group->before.anchors;
 }
 
 void
@@ -41,6 +44,7 @@ pattern_cost_add(struct pattern_cost *cost, char c)
     if (c == '|' || c == ')') {
         end_alternative(cost);
         if (c == ')') {
+            cost->total.anchors = group->max_anchors;
             cost->before_last = group->before;
             cost->group--;
             cost->group->can_last_be_empty = group->has_empty_alternative;
@@ -52,6 +56,7 @@ pattern_cost_add(struct pattern_cost *cost, char c)
     cost->before_last = cost->total;
     group->can_start_be_empty &= group->can_last_be_empty;
     group->can_last_be_empty = is_anchor;
+    cost->total.anchors += is_anchor;
 
     if (c == '(')
         open_group(cost, group + 1);
@@ -89,6 +94,7 @@ pattern_cost_repeat(struct pattern_cost *cost, const char *text)
     multiply(&total->characters, cost->before_last.characters, copies);
     multiply(&total->operators, cost->before_last.operators, copies);
     multiply(&total->ambiguities, cost->before_last.ambiguities, copies);
+    multiply(&total->anchors, cost->before_last.anchors, copies);
 }
 
 const char *
@@ -100,5 +106,7 @@ pattern_cost_check(const struct pattern_cost *cost)
                "characters: use * or + for a count, or use several patterns";
     if (cost->total.ambiguities > PATTERN_AMBIGUITIES_MAX)
         return "more than 10 parts can match nothing in two ways, like (a?)*: simplify them";
+    if (cost->total.anchors > PATTERN_ANCHORS_MAX)
+        return "one alternative has more than 6 of ^ and $: remove those in its middle";
     return NULL;
 }

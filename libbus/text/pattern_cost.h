@@ -4,7 +4,7 @@
  *
  * glibc writes out each counted repetition, and also x+ as xx*. Its memory then grows with the
  * square of the operators. Its time doubles with each part that can match the empty string in two
- * ways, such as (a?)* or (a?|b?).
+ * ways, such as (a?)* or (a?|b?). And each anchor copies the operators that can follow it.
  *
  * Thread: any. No function blocks.
  */
@@ -14,11 +14,13 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* libbus(3) and the messages state these. At the limits, regcomp() takes about 64 MiB. */
+/* libbus(3) and the messages state these. Within them, regcomp() takes a few hundred MiB at most.
+ */
 enum {
     PATTERN_CHARACTERS_MAX = 100000,
     PATTERN_OPERATORS_MAX = 2000,
-    PATTERN_AMBIGUITIES_MAX = 10
+    PATTERN_AMBIGUITIES_MAX = 10,
+    PATTERN_ANCHORS_MAX = 6,
 };
 
 /* Those that may be open at once: also the whole pattern, and the one that exceeds the limit. */
@@ -29,11 +31,13 @@ struct pattern_counts {
     int64_t characters;  /* a set counts as one */
     int64_t operators;   /* groups, alternatives, anchors and repetitions */
     int64_t ambiguities; /* parts that can match the empty string in two ways */
+    int64_t anchors;     /* that one match can pass: alternatives do not add up */
 };
 
 /** An open group, or the whole pattern. A part "can be empty" if it matches the empty string. */
 struct pattern_group {
     struct pattern_counts before; /* the counts at its opening parenthesis */
+    int64_t max_anchors;          /* the highest count at the end of an alternative */
     bool has_empty_alternative;   /* among those that have ended */
     bool can_start_be_empty;      /* the current alternative, without its last element */
     bool can_last_be_empty;
