@@ -9,7 +9,7 @@ import kafka_wire as wire
 import pytest
 import tutorial
 from generated.storing import Rejected, call
-from program import WRITER, Program, define
+from program import READER, WRITER, Program, define
 
 pytestmark = tutorial.NEEDS
 
@@ -255,14 +255,19 @@ def test_worker_on_a_chosen_memory_topic(bus):
     assert program("q.poll(60).value()") == b"x"
 
 
-def test_publisher_beside_a_waiting_worker(bus):
-    """If a worker waits for its topic, a publisher creates that on disk."""
+@pytest.mark.parametrize("group", ["visible", pytest.param("hidden", marks=pytest.mark.root)])
+def test_publisher_beside_a_waiting_worker(bus, group):
+    """If a worker waits for its topic, a publisher creates that on disk. Its group is {group}."""
     bus.start()
+    if group == "hidden":
+        bus.busctl("acl", "add", str(READER), "-g", "mail", "-o", "read", "-x", "-y")
+        bus.busctl("acl", "add", str(WRITER), "-t", "mail", "-o", "all", "-x", "-y")
     worker = bus.spawn(
         [bus.program("busctl"), "--socket", bus.socket, "work", "--print", "-c", 1, "mail"], "work"
     )
     bus.busd.wait_for_line("queue mail: created")
 
-    Program(bus)("Publisher('mail').publish('job')")
+    Program(bus, WRITER if group == "hidden" else 0)("Publisher('mail').publish('job')")
     assert worker.wait() == 0 and worker.lines() == ["job"]
     assert memory_bytes(bus, "mail") is None and bus.partition_dir("mail").exists()
+    assert "denied" not in bus.busd.err()
