@@ -219,6 +219,8 @@ apply_record(struct controller *controller, const struct quorum_item *item,
 
         image_store_add_delta(&controller->store, &delta);
         image_commit(&controller->image, &delta);
+        if (delta.type == METADATA_TOPIC_CREATE || delta.type == METADATA_TOPIC_ADD_PARTITIONS)
+            delta.topic->partitions_index = item->index;
         trace_capped_min_isr(record, &delta);
         history_append(&controller->history, item->index, record, &delta);
         controller->applied_index = item->index;

@@ -68,6 +68,10 @@ struct topic_image {
     struct partition_info *partitions; /* owned */
     struct settings settings;          /* inherits from the image's settings */
     struct topic_image *prev, *next;   /* in with_unrelated_origin; `prev` is NULL otherwise */
+
+    /* The index of the metadata record that has added its newest partitions, or 0 if this process
+     * has them from a stored image. The controller sets it, and it is not replicated. */
+    int64_t partitions_index;
 };
 
 /** A broker of the cluster. */

@@ -142,6 +142,34 @@ def test_other_users(bus):
     assert lost > 0 and listed_losses(bus) == [lost]
 
 
+@pytest.mark.root
+@pytest.mark.parametrize("writers", ["self", f"user:{READER}"])
+@pytest.mark.parametrize("first", ["topic", "subscriber"])
+def test_history_before_a_grant(bus, first, writers):
+    """A pattern loses nothing of a topic from before its grant, if the {first} is there first and
+    its writers are {writers}. What a new topic overwrites still counts."""
+    publisher, subscriber = Program(bus), Program(bus, READER)
+    rights = "-c", "access.read=self", "-c", f"access.write=self,{writers}"
+    if first == "subscriber":
+        subscriber("s = Subscriber('^news')")
+    bus.busctl("topic", "create", "news", "--memory", "256k", *rights)
+    if first == "topic":
+        subscriber("s = Subscriber('^news')")
+    else:
+        bus.busctl("produce", "-X", "create.topics=disk", "news.seen", stdin="0\n")
+        assert subscriber("numbers(s, 1)") == [0]
+    publisher("p = Publisher('news')")
+    overtake(bus, publisher)
+
+    bus.busctl("topic", "alter", "news", "-c", f"access.read=self,user:{READER}")
+    assert read_to_the_end(subscriber) > 0 and subscriber("s.lost_messages()") == 0
+    assert "deleted before" not in subscriber.process.err() and "denied" not in bus.busd.err()
+
+    publisher(f"publish(Publisher('news.new', storage='256k'), range({SENT}))")
+    harness.until(lambda: bus.partitions("news.new")[0]["start_offset"] > 0, "retention")
+    assert read_to_the_end(subscriber) == subscriber("s.lost_messages()") > 0
+
+
 def test_cluster():
     """A subscriber on a host without a replica counts its loss, and its broker reports that."""
     with cluster.Cluster(2) as brokers:
