@@ -15,7 +15,8 @@
  *
  * A table is a compacted topic with one partition. Each handle keeps a copy of all entries, and has
  * no thread that updates it. Instead, each *read* first applies the records that have arrived. The
- * reads are bus_table_get(), bus_table_count(), bus_table_list() and bus_table_watch().
+ * reads are bus_table_get(), bus_table_first(), bus_table_count(), bus_table_list() and
+ * bus_table_watch().
  *
  * - A read shows the acknowledged writes of its own handle, and after bus_table_sync() those of all
  *   clients. Only bus_table_watch() does not wait for the former, if they have yet to arrive.
@@ -127,8 +128,8 @@ int bus_table_flush(struct bus_table *table, int timeout_ms);
 /**
  * For language bindings, in which many callers share a flush but each needs its own result. Queues
  * a put or, if the value is NULL, a deletion. Of `message`, it uses only the key, the value,
- * `no_wait` and `opaque`. With `no_wait`, the first write fails with WOULD_BLOCK. Thread: any.
- * Blocks: like bus_table_put_async(), unless `no_wait` is set.
+ * `no_wait`, `flags` and `opaque`. With `no_wait`, the first write fails with WOULD_BLOCK. Thread:
+ * any. Blocks: like bus_table_put_async(), unless `no_wait` is set.
  */
 int bus_table_send_async(struct bus_table *table, const struct bus_message *message);
 
@@ -198,12 +199,18 @@ struct bus_entry {
 
 /**
  * Looks a key up. Returns 1, or 0 if the table does not have the key. The entry's bytes are valid
- * until the next bus_table_get() or bus_table_watch() on the handle has returned, or until the
- * close. Fails like any read, or with INVALID_ARGUMENT for an empty key. Thread: owner. Blocks:
- * like any read.
+ * until another call on the handle has returned an entry, or until the close. Fails like any read,
+ * or with INVALID_ARGUMENT for an empty key. Thread: owner. Blocks: like any read.
  */
 int bus_table_get(
     struct bus_table *table, const void *key, size_t key_size, struct bus_entry *entry);
+
+/**
+ * For language bindings whose mappings can pop an entry: gets the one with which bus_table_list()
+ * would begin. Returns 1, or 0 if the table is empty. The entry is valid like that of
+ * bus_table_get(). Fails like any read. Thread: owner. Blocks: like any read.
+ */
+int bus_table_first(struct bus_table *table, struct bus_entry *entry);
 
 /** Gets the number of keys. Fails like any read. Thread: owner. Blocks: like any read. */
 int bus_table_count(struct bus_table *table, size_t *count);
