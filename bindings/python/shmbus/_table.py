@@ -336,6 +336,14 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
             raise KeyError(key)
         return default
 
+    def popitem(self) -> tuple[str, bytes]:
+        """Removes the first entry of copy(), like pop(), and returns its key and value."""
+        while (key := self._read(_native.Table.first_key)) is not None:
+            # The key may have expired, or been deleted, since the first read.
+            if (value := self.pop(key, None)) is not None:
+                return key, value
+        raise KeyError("the table is empty")
+
     def setdefault(self, key: Key, default: Data = None) -> bytes:
         """Returns the value of a key as bytes. If the key is missing, first puts `default`."""
         value = self.get(key)

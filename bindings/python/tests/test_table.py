@@ -9,6 +9,7 @@ import os
 import signal
 import sys
 import threading
+import tracemalloc
 from concurrent.futures import ThreadPoolExecutor, wait
 from unittest import mock
 
@@ -73,6 +74,21 @@ class TableTest(BusTest):
         other.clear()
         table.sync(TIMEOUT)
         self.assertEqual((table.copy(), other.copy()), ({}, {}))
+
+    def test_popitem_takes_the_oldest_put_without_a_copy(self):
+        table = self.table()
+        table.update([("a", b"1"), (b"\xff", b""), *((str(n), b"x") for n in range(20000))])
+        self.assertEqual(table.popitem(), ("a", b"1"))
+        table["0"] = b"again"
+
+        tracemalloc.start()
+        self.addCleanup(tracemalloc.stop)
+        self.assertEqual([table.popitem(), table.popitem()], [("\udcff", b""), ("1", b"x")])
+        self.assertLess(tracemalloc.get_traced_memory()[1], 20000 * 10)
+
+        self.assertEqual(len(table), 19999)
+        table.clear()
+        self.assertRaises(KeyError, table.popitem)
 
     def test_compare_and_set(self):
         table, other = self.table(), self.table()
