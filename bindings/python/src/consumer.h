@@ -31,7 +31,8 @@ struct consumer {
     int waiters;               /* threads that wait for their turn */
     struct dispatch *dispatch; /* the owner's, or NULL */
     struct bus_record *records;
-    int capacity; /* of `records` */
+    int capacity;         /* of `records` */
+    PyObject *last_topic; /* the name in the last Message, or NULL */
     struct unhandled unhandled;
 
     /* The first `records` that poll_ahead() has kept for the next poll. They are marked as
@@ -101,6 +102,12 @@ void dispatch_reset(void *context, const char *topic, int32_t partition, int64_t
  * NO_WAIT, returns None if the caller must have another thread call poll_ahead().
  */
 PyObject *consumer_poll(struct consumer *self, PyObject *args);
+
+/**
+ * next_message(listener, loop) makes one turn of a loop. It waits for a Message, and meanwhile runs
+ * signal handlers and forwards the log messages. Returns None after stop().
+ */
+PyObject *consumer_next_message(struct consumer *self, PyObject *const *args, Py_ssize_t count);
 
 /**
  * poll_ahead(listener, max_records): waits for busd in place of a coroutine. The coroutine may be

@@ -6,16 +6,7 @@
 PyObject *
 producer_has_topic(struct producer *self, PyObject *name)
 {
-    if (self->forks != fork_count || self->state != PRODUCER_OPEN || !PyUnicode_Check(name))
-        return PyBool_FromLong(false);
-
-    /* A subclass of str could run Python code in the lookup. */
-    PyObject *exact = PyUnicode_FromObject(name);
-    if (!exact)
-        return NULL;
-    bool is_open = PyDict_GetItem(self->topics, exact) != NULL;
-    Py_DECREF(exact);
-    return PyBool_FromLong(is_open);
+    return PyBool_FromLong(producer_find_topic(self, name) != NULL);
 }
 
 PyObject *

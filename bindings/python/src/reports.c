@@ -9,6 +9,19 @@
 struct report no_report;
 _Thread_local struct report *expected_report;
 
+struct report *
+report_new(long long token)
+{
+    struct report *report = malloc(sizeof *report);
+    if (!report) {
+        PyErr_NoMemory();
+        return NULL;
+    }
+    *report = (struct report){.token = token, .references = 2};
+    sem_init(&report->is_ready, 0, 0);
+    return report;
+}
+
 void
 report_free(struct report *report)
 {
@@ -96,12 +109,46 @@ failure_new(int error, const char *text)
     return error_new(error, text ? text : bus_err_text(error));
 }
 
-PyObject *
+/* Returns (token, error or None, partition, offset, timestamp). */
+static PyObject *
 report_to_tuple(const struct report *report)
 {
     const struct bus_delivery *delivery = &report->delivery;
     return Py_BuildValue("LNiLL", report->token, failure_new(delivery->error, report->error_text),
         delivery->partition, (long long)delivery->offset, (long long)delivery->timestamp_ms);
+}
+
+/* Works like type.__new__(type). Unlike object_new(), that spares the instance a separate dict. */
+static PyObject *
+instance_new(PyTypeObject *type)
+{
+    newfunc create = (newfunc)PyType_GetSlot(type, Py_tp_new);
+    PyObject *no_arguments = create ? PyTuple_New(0) : NULL;
+    PyObject *instance = no_arguments ? create(type, no_arguments, NULL) : NULL;
+    Py_XDECREF(no_arguments);
+    return instance;
+}
+
+PyObject *
+report_to_delivery(struct producer *self, const struct report *report, PyObject *type)
+{
+    const struct bus_delivery *delivery = &report->delivery;
+    if (delivery->error < 0)
+        return error_raise(delivery->error,
+            report->error_text ? report->error_text : bus_err_text(delivery->error));
+
+    /* Calling the class would take longer than the send. So do what the __init__() of a frozen
+     * dataclass does: set the fields with object.__setattr__(). */
+    const long long values[DELIVERY_FIELDS] = {
+        delivery->partition, delivery->offset, delivery->timestamp_ms};
+    PyObject *result = instance_new((PyTypeObject *)type);
+    for (int i = 0; result && i < DELIVERY_FIELDS; i++) {
+        PyObject *value = PyLong_FromLongLong(values[i]);
+        if (!value || PyObject_GenericSetAttr(result, self->delivery_names[i], value) < 0)
+            Py_CLEAR(result);
+        Py_XDECREF(value);
+    }
+    return result;
 }
 
 PyObject *

@@ -25,11 +25,14 @@ struct report {
 extern struct report no_report;
 
 /**
- * While this thread is in try_send(): the report of its record. If libbus reports the record within
- * the send, the callback clears this pointer instead of queueing the report. try_send() then
- * returns the report directly, which saves a turn of the event loop.
+ * While this thread tries to queue a record without waiting: the report of that record. If libbus
+ * reports the record within the send, the callback only clears this pointer. The sender then owns
+ * the report, and needs neither the semaphore nor a turn of the event loop.
  */
 extern _Thread_local struct report *expected_report;
+
+/** Returns a report that has both references. */
+struct report *report_new(long long token);
 
 /** Frees a report that libbus does not have. Accepts NULL. */
 void report_free(struct report *report);
@@ -40,8 +43,8 @@ void report_release(struct report *report);
 /** The delivery callback. `context` is the producer. Thread: any, without the GIL. */
 void reports_on_delivery(void *context, void *opaque, const struct bus_delivery *delivery);
 
-/** Returns (token, error or None, partition, offset, timestamp). */
-PyObject *report_to_tuple(const struct report *report);
+/** Returns an instance of `type`, which is the package's Delivery, or raises the report's error. */
+PyObject *report_to_delivery(struct producer *self, const struct report *report, PyObject *type);
 
 /** reports(timeout_ms): takes the queued reports, and returns them with the newest first. */
 PyObject *producer_reports(struct producer *self, PyObject *args);

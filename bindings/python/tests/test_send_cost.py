@@ -35,18 +35,18 @@ RETURN_MEMORY = {"MALLOC_MMAP_THRESHOLD_": "1000000", "MALLOC_TRIM_THRESHOLD_": 
 class ChildTest(BusTest):
     settings = {"flush.interval.ms": 3600000, "append.lock.timeout.ms": 500}
 
-    def child_environment(self, fault):
+    def child_environment(self, fault, when=None):
         (self.bus.directory / "faults").write_text("")
         paths = {"PYTHONPATH": PACKAGE_PATH, "BUS_SOCKET": str(self.bus.socket)}
-        return {**self.bus.environment(fault), **paths, **RETURN_MEMORY}
+        return {**self.bus.environment(fault, when=when), **paths, **RETURN_MEMORY}
 
-    def run_child(self, code, fault=None, status=0):
+    def run_child(self, code, fault=None, status=0, when=None):
         """Runs a script that has a `producer` with the default settings."""
         prologue = "import os, resource, sys, threading\nproducer = shmbus.Producer()\n"
         command = self.script(prologue + textwrap.dedent(code))
-        options = {"env": self.child_environment(fault), "timeout": 5 * TIMEOUT, "text": True}
+        options = {"env": self.child_environment(fault, when), "timeout": 5 * TIMEOUT}
 
-        done = subprocess.run(command, capture_output=True, **options)
+        done = subprocess.run(command, capture_output=True, text=True, **options)
         self.assertEqual(done.returncode, status, done.stderr)
         return done
 
@@ -144,6 +144,63 @@ class FlushTest(ChildTest):
                 busctl.stdin.write(b"line\n")
                 self.read(reader, 1)
         self.assertEqual((busctl.returncode, self.fault_count(), self.durable_count()), (0, 1, 20))
+
+
+class OwnFlushTest(ChildTest):
+    """A lone send() or put() flushes on the thread that has called it."""
+
+    WRITES = (
+        "write = lambda: producer.send(topic, b'a')",
+        "table = shmbus.Table(topic + '-table'); write = lambda: table.put('k', b'a')",
+    )
+
+    def run_each(self, code, fault, when):
+        """Runs a script once for each way to define write(). Returns the outputs."""
+        outputs = []
+        for definition in self.WRITES:
+            self.topic = self.create_topic()
+            done = self.run_child(definition + textwrap.dedent(code), fault, when=when)
+            outputs.append(done.stdout)
+        return outputs
+
+    def test_other_threads_run_and_write_during_the_flush(self):
+        """The second write finds the flush running, and needs another one."""
+        hangs, log = self.bus.directory / "hangs", self.bus.directory / "faults"
+        code = f"""
+            import pathlib
+            hangs, log = pathlib.Path({str(hangs)!r}), pathlib.Path({str(log)!r})
+            def until(condition):
+                while not condition():
+                    threading.Event().wait(0.001)
+
+            write(), write()
+            reader = shmbus.Subscriber("^" + topic)
+            hangs.touch()
+            threads = [threading.Thread(target=write) for _ in range(2)]
+            for thread in threads:
+                thread.start()
+                reader.poll()
+                until(log.read_text)
+            print([thread.is_alive() for thread in threads])
+
+            hangs.unlink()
+            [thread.join() for thread in threads]
+        """
+        outputs = self.run_each(code, "before:fdatasync@.log:1+:hold", hangs)
+        self.assertEqual(outputs, ["[True, True]\n"] * 2)
+
+    def test_a_failed_flush_is_raised(self):
+        fails = self.bus.directory / "fails"
+        code = f"""
+            write(), write()
+            open({str(fails)!r}, "w").close()
+            try:
+                write()
+            except shmbus.Error as error:
+                print(topic in str(error))
+            os.unlink({str(fails)!r})
+        """
+        self.assertEqual(self.run_each(code, FAIL_FLUSHES, fails), ["True\n"] * 2)
 
 
 class LargeRecordTest(ChildTest):

@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Counts the system calls of a subscriber that awaits a topic, or adds a name."""
+"""Counts the system calls and the Python calls of publishers and subscribers."""
 
+import asyncio
+import math
+import os
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
 import unittest
+import unittest.mock
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 from test_pubsub import PubSubTest, harness  # noqa: E402
@@ -55,6 +59,20 @@ class CostTest(PubSubTest):
         for process in *awaiting, served:
             self.assertEqual((process.wait(), process.lines()[1:]), (0, ["b'first'"]))
 
+    def test_a_lone_durable_write_flushes_on_its_own_thread(self):
+        self.topic = self.create_topic(3)
+        for opening, write in (
+            ("shmbus.Publisher(topic)", "client.publish('v')"),
+            ("shmbus.Publisher(topic)", "client.publish('v', key='k')"),
+            ("shmbus.Table(topic + '.table')", "client.put('k', 'v')"),
+        ):
+            code = f"client = {opening}\nfor _ in range(20): {write}"
+            process = self.start_traced(code, "-e", "trace=fdatasync")
+            self.assertEqual(process.wait(), 0, process.tail())
+
+            # A flush of busd may come first, and a table's first write has its own thread.
+            self.assertGreater(process.err().count("fdatasync("), 10, write)
+
     def test_a_name_costs_the_same_among_many(self):
         # The subscriber polls, because a call could also leave its work to the next poll. The
         # function under subscribe() runs on the main thread, which is the one that is traced.
@@ -76,3 +94,67 @@ class CostTest(PubSubTest):
         early, late = (sorted(part)[len(part) // 2] for part in (sent[:20], sent[-20:]))
         self.assertGreater(early, 0)
         self.assertEqual(early, late)
+
+
+class CallsTest(PubSubTest):
+    def calls_of(self, function, *arguments):
+        """Returns the names of the functions that a call runs, including itself."""
+        names = []
+
+        def record(frame, event, native):
+            if event in ("call", "c_call"):
+                names.append(native.__name__ if native else frame.f_code.co_name)
+
+        sys.setprofile(record)
+        function(*arguments)
+        sys.setprofile(None)
+        return names[:-1]
+
+    def test_a_message_costs_one_native_call_on_each_side(self):
+        publisher = self.publisher(self.missing)
+        messages = iter(self.subscriber(self.missing))
+
+        # The shortest list is that of a call that had no log message or garbage to handle.
+        published = [self.calls_of(publisher.publish, b"a") for _ in range(5)]
+        received = [self.calls_of(messages.__next__) for _ in range(5)]
+        self.assertEqual(min(published, key=len), ["publish", "send"])
+        self.assertEqual(min(received, key=len), ["_iterate"])
+
+    def test_a_loop_logs_what_libbus_has_found(self):
+        subscriber = self.subscriber(self.topic)
+        self.publish(self.topic, *"abcd")
+        self.admin.delete_records(self.topic, 0, 2)
+
+        messages = iter(subscriber)
+        with self.warns("skipped offsets 0 to 1"):
+            self.assertEqual([next(messages).value() for _ in range(2)], [b"c", b"d"])
+
+    def test_async_for_keeps_its_descriptor_only_while_it_waits(self):
+        publisher, subscriber = self.publisher(self.missing), self.subscriber(self.missing)
+        subscriber.fileno()
+
+        async def main():
+            loop = asyncio.get_running_loop()
+            with unittest.mock.patch.object(loop, "add_reader", wraps=loop.add_reader) as spy:
+                # Each message is published only once the task waits for it.
+                loop.call_soon(publisher.publish, b"a")
+                async for message in subscriber:
+                    if message.offset() == 100:
+                        break
+                    subscriber._consumer._next_yield = math.inf  # however slow the machine is
+                    loop.call_soon(publisher.publish, b"a")
+                await asyncio.wait([loop.create_future()], timeout=0)
+
+            self.assertIn(spy.call_count, range(1, 50))
+            for call in spy.call_args_list:
+                self.assertFalse(loop.remove_reader(call.args[0]))
+
+        def count_eventfds():
+            links = (os.path.realpath(each) for each in pathlib.Path("/proc/self/fd").iterdir())
+            return sum("eventfd" in link for link in links)
+
+        publisher.publish(b"a")
+        subscriber.poll()
+        before = count_eventfds()
+        asyncio.run(main())
+        self.assertLessEqual(count_eventfds(), before)
