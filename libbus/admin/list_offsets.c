@@ -108,6 +108,7 @@ query_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
     struct list_offsets_request_topic topics[PARTITIONS_PER_REQUEST];
     struct list_offsets_request_topic_partition partitions[PARTITIONS_PER_REQUEST];
     int32_t topic_count = 0;
+    bool is_optional = true;
     for (size_t i = 0; i < count; i++) {
         const struct bus_offset_query *query = round->lookups[items[i]].query;
         partitions[i] =
@@ -118,11 +119,13 @@ query_chunk(void *context, int32_t node, const size_t *items, size_t count, int 
             topics[topic_count++] = (struct list_offsets_request_topic){
                 .name = query->topic, .partitions = &partitions[i]};
         topics[topic_count - 1].partitions_count++;
+        is_optional &= query->is_optional;
     }
 
     struct list_offsets_request request = {.replica_id = -1,
         .topics = topics,
         .topics_count = topic_count,
+        .is_optional = is_optional,
         .timeout_ms = (int32_t)round->bus->settings.request_timeout_ms};
     const struct routed_call call = {
         .api_key = API_LIST_OFFSETS, .request = &request, .flags = CONN_WAIT_RESTART | CONN_RETRY};

@@ -223,14 +223,14 @@ check_lease(const struct api_request *r, const struct cached_log *log)
 
 /**
  * `busctl topic list` requests the offsets of all topics that it sees. Those may include topics
- * that the client may only write, which is no reason to log a denial. A Kafka consumer of several
- * topics does fail here.
+ * that the client may only write, which is no reason to log a denial. A client cannot use this to
+ * probe for hidden topics in silence.
  */
 static int
 check_may_see_offsets(const struct api_request *r, const struct topic_image *topic)
 {
     const struct list_offsets_request *request = r->message;
-    bool is_listing = request->topics_count > 1 && r->session->listener_kind == API_LISTENER_UNIX;
+    bool is_listing = request->is_optional && r->session->listener_kind == API_LISTENER_UNIX;
     if (is_listing && !request_may_see_offsets(r, topic) && request_may_describe(r, topic))
         return deny_listed_offsets(r, topic->name);
     return check_topic_describe(r, topic);

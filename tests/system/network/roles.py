@@ -16,7 +16,7 @@ import scram
 import web
 from harness import expect_failure
 
-NAMES = "shmbus", "web", "billing", "analytics", "eve", "monitor", "operator"
+NAMES = "shmbus", "web", "billing", "analytics", "eve", "monitor", "operator", "inspector"
 UIDS = {name: 61001 + i for i, name in enumerate(NAMES)}
 GROUPS = {"shmbus": 61010, "shmbus-monitor": 61013}
 # The other users are in the group shmbus.
@@ -133,10 +133,14 @@ def test_no_false_denials(host):
         host.must("shmbus", line)
     host.must("shmbus", "acl add analytics -t chores -g chores -o read -x -y")
     host.must("shmbus", "acl add analytics -t notes -o write -x -y")
+    host.must("shmbus", "acl add inspector -t chores -o read -y")
+    host.must("shmbus", "acl add inspector -g chores -o describe -y")
     start = len(host.bus.busd.err())
 
     for line in "work --print -c 1 chores", "queue jobs chores", "queue create chores":
         host.must("analytics", line)
+    for user in "monitor", "inspector":
+        host.must(user, "queue create chores")
     host.must("analytics", "produce notes")
     assert "frames" in host.must("web", "topic list")
     state = json.loads(host.must("monitor", "topic describe --json frames"))["partitions"][0]
@@ -150,6 +154,24 @@ def test_no_false_denials(host):
     # A command that fails for want of the right is logged with the remedy.
     host.deny("analytics", "topic describe chores")
     host.bus.busd.wait_for_line("denied DescribeConfigs")
+
+
+def test_listed_offsets():
+    """A list of one write-only topic causes no denial, but a command that fails at two does."""
+    with harness.Bus() as bus:
+        bus.directory.chmod(0o755)
+        bus.start()
+        command = bus.program("busctl"), "--socket", bus.socket
+
+        bus.busctl("topic", "create", "a", "-c", "access.read=self")
+        done = bus.run(*command, "topic", "list", preexec=harness.drop_root)
+        assert done.returncode == 0 and re.search("(?m)^a ", done.stdout), done
+        assert "denied" not in bus.busd.err()
+
+        bus.busctl("topic", "create", "b", "-c", "access.read=self")
+        done = bus.run(*command, "topic", "offsets", "a", "b", preexec=harness.drop_root)
+        assert done.returncode == 1, done
+        bus.busd.wait_for_line("denied ListOffsets")
 
 
 def test_denied_offsets_of_kafka_client():

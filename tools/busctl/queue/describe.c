@@ -59,9 +59,9 @@ static int64_t
 count_letters(struct bus *bus, const char *topic)
 {
     struct bus_offset_query *starts, *ends = NULL;
-    int count = queue_find_offsets(bus, topic, BUS_OFFSET_BEGINNING, &starts);
+    int count = queue_find_optional_offsets(bus, topic, BUS_OFFSET_BEGINNING, &starts);
     int64_t sum = count == -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION ? 0 : -1;
-    if (count > 0 && queue_find_offsets(bus, topic, BUS_OFFSET_END, &ends) >= count) {
+    if (count > 0 && queue_find_optional_offsets(bus, topic, BUS_OFFSET_END, &ends) >= count) {
         sum = 0;
         for (int i = 0; i < count; i++)
             sum += ends[i].offset - starts[i].offset;

@@ -102,9 +102,9 @@ queue_may_share_topic(struct bus *bus, const struct queue *queue, const char *to
     return may_share;
 }
 
-int
-queue_find_offsets(
-    struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets)
+static int
+find_offsets(struct bus *bus, const char *topic, int64_t which, bool is_optional,
+    struct bus_offset_query **offsets)
 {
     struct bus_topics *topics;
     *offsets = NULL;
@@ -118,8 +118,8 @@ queue_find_offsets(
     if (!queries)
         return err_no_memory();
     for (int32_t i = 0; i < count; i++)
-        queries[i] =
-            (struct bus_offset_query){.topic = topic, .partition = i, .timestamp_ms = which};
+        queries[i] = (struct bus_offset_query){
+            .topic = topic, .partition = i, .timestamp_ms = which, .is_optional = is_optional};
 
     rc = bus_offsets_find(bus, queries, (size_t)count);
     for (int32_t i = 0; rc == 0 && i < count; i++)
@@ -127,4 +127,18 @@ queue_find_offsets(
             rc = err_set((enum bus_err)(-queries[i].error), "%s-%d: %s", topic, i,
                 bus_err_text(queries[i].error));
     return rc < 0 ? rc : count;
+}
+
+int
+queue_find_offsets(
+    struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets)
+{
+    return find_offsets(bus, topic, which, false, offsets);
+}
+
+int
+queue_find_optional_offsets(
+    struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets)
+{
+    return find_offsets(bus, topic, which, true, offsets);
 }

@@ -51,4 +51,8 @@ bool queue_may_share_topic(struct bus *bus, const struct queue *queue, const cha
 int queue_find_offsets(
     struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets);
 
+/** Like queue_find_offsets(), for a command that does without them. busd then logs no denial. */
+int queue_find_optional_offsets(
+    struct bus *bus, const char *topic, int64_t which, struct bus_offset_query **offsets);
+
 #endif

@@ -72,7 +72,8 @@ find_offsets(struct bus *bus, struct top_sample *sample, bool ends)
             targets[count] = &snapshot->partitions[topic->first + j];
             queries[count++] = (struct bus_offset_query){.topic = topic->name,
                 .partition = (int32_t)j,
-                .timestamp_ms = ends ? BUS_OFFSET_END : BUS_OFFSET_BEGINNING};
+                .timestamp_ms = ends ? BUS_OFFSET_END : BUS_OFFSET_BEGINNING,
+                .is_optional = true};
         }
     }
 
