@@ -206,12 +206,14 @@ sync_segments(struct shm_partition *mapping, int64_t durable, const struct shm_t
 static void
 gather_writers(const struct shm_partition *mapping)
 {
+    int64_t expected =
+        atomic_load_explicit(&mapping->control->flush_expected, memory_order_relaxed);
+    if (expected == 0)
+        return;
+
     struct shm_tail tail;
     int64_t seen = -1, now_ns = clock_mono_ns();
     int64_t quiet_ns = now_ns, until_ns = now_ns + GATHER_NS;
-    int64_t expected =
-        atomic_load_explicit(&mapping->control->flush_expected, memory_order_relaxed);
-
     while (now_ns < until_ns && shm_partition_tail(mapping, &tail) == 0 &&
            tail.end_offset < expected) {
         if (tail.end_offset != seen)
