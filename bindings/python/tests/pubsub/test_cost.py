@@ -120,6 +120,11 @@ class CallsTest(PubSubTest):
         self.assertEqual(min(published, key=len), ["publish", "send"])
         self.assertEqual(min(received, key=len), ["_iterate"])
 
+    def test_a_send_logs_what_libbus_has_found(self):
+        self.publisher(self.missing, storage="16m")
+        with self.warns("memory.bytes"):
+            self.producer({"create.topics": "8m"}).send(self.missing)
+
     def test_a_loop_logs_what_libbus_has_found(self):
         subscriber = self.subscriber(self.topic)
         self.publish(self.topic, *"abcd")
