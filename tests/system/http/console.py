@@ -407,7 +407,7 @@ def test_entries_after_compaction(page, brokers):
           const records = [...Array(3000).keys(), end - 1].filter((n) => n >= offset).slice(0, 500)
             .map((n) => ({ offset: n, timestamp: 1, key: field(n), value: field(n), headers: [] }));
           return new Response(JSON.stringify({ start_offset: 0, end_offset: end, offset, records,
-            next_offset: records.at(-1).offset + 1, expired_before: 0 }));
+            next_offset: records.at(-1).offset + 1, expired_before: -1e18 }));
         };
         0"""
     )
