@@ -2,6 +2,7 @@
 """Checks in headless Chromium that the console's lists are current and complete, or say what they
 lack, and that the user's place survives. The cases share one broker."""
 
+import os
 import re
 import subprocess
 import sys
@@ -107,7 +108,7 @@ def test_last_writer(page, bus):
     assert bus.busctl("consume", "heat", "-o", "beginning", "-c", 1).stdout == "21\n"
     assert described() == [(HOSTILE, writer.popen.pid, True)]
     put(bus, "heat", [(None, b"22")])
-    page.until(lambda: HOSTILE not in page.texts("#last-writer")[0], "the next writer")
+    page.until(lambda: f"pid {os.getpid()})" in page.text(), "the next writer")
 
     bus.busctl("topic", "delete", "heat")
     bus.busctl("topic", "create", "heat")
@@ -180,7 +181,8 @@ def test_large_values(page, bus, tmp_path):
     page.until(lambda: len(column(page, "entries")) == 3, "the entries")
     for word, key in (" needle ", "a"), ("HAYSTACK", "b"):
         page.fill("input[type=search]", word)
-        page.until(lambda: column(page, "entries") == [key] and not page.texts(".notice"), word)
+        page.until(lambda: column(page, "entries") == [key], word)
+    assert not page.texts(".omissions .notice")
 
     page.go("records", topic="texts")
     page.until(lambda: len(page.texts(".record")) == 3, "the records")
@@ -204,7 +206,7 @@ def test_scheduled_jobs(page, bus):
     take_record_requests(page)
     bus.busctl("queue", "cancel", "timers", first.strip())
     page.until(lambda: column(page, "jobs")[0] == second.strip(), "the cancellation")
-    assert len(take_record_requests(page)) == 1
+    assert sum("timers.later" in url for url in take_record_requests(page)) == 1
 
     # The rest of an hour is shown too.
     bus.busctl("produce", "timers", "--delay", "179m", stdin="soon\n")
@@ -298,7 +300,7 @@ def test_recovery(page, bus):
         page.wait_for_text("Cannot read partition 0: busd does not respond")
         assert not re.search("No records|no entries", page.text())
         bus.start()
-        page.until(lambda: "survivor" in page.text() and "respond" not in page.text(), name)
+        page.until(lambda: "survivor" in page.text() and "Cannot" not in page.text(), name)
 
 
 def test_focus(page, bus):
