@@ -5,7 +5,7 @@
 #include "sim/cluster/busd.h"
 #include "sim/cluster/machine/network.h"
 
-static const char silent[] = ") does not respond";
+static const char silent[] = "not respond"; /* of one broker, or of several */
 
 static void
 kill_busd(int32_t node)
