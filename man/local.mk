@@ -28,7 +28,7 @@ MAN_INPUTS = $(MAN_PAGES:=.in) man/busd.conf.in
 # mangen runs on the build machine, so it cannot use the objects of a cross build.
 MANGEN_INPUTS = man/mangen.c libbus/protocol/messages.c libbus/text/units.c \
 	busd/config/broker.def busd/config/group.def busd/config/topic.def busd/metrics/metrics.def \
-	busd/api/status/health.def libbus/bus/errors.def \
+	busd/api/status/health.def libbus/bus/errors.def man/options.def \
 	libbus/client/client.def libbus/protocol/apis.h libbus/protocol/schema.h libbus/text/units.h
 man/mangen: $(MANGEN_INPUTS) $(BUILT_SOURCES)
 	$(AM_V_CC)$(MKDIR_P) man && $(CC_FOR_BUILD) $(AM_CPPFLAGS) -std=c11 $(CFLAGS_FOR_BUILD) -o $@ \
@@ -39,11 +39,14 @@ $(MAN_PAGES) man/busd.conf: man/mangen $(MAN_INPUTS) Makefile
 	man/mangen $(srcdir)/$@.in >$@.tables && $(SUBSTITUTE) $@.tables >$@.made && \
 	mv $@.made $@ && rm -f $@.tables
 CLEANFILES += $(MAN_PAGES) man/busd.conf man/mangen
-EXTRA_DIST += $(MAN_INPUTS) man/mangen.c
+EXTRA_DIST += $(MAN_INPUTS) man/mangen.c man/options.def
 
-# The same text as Markdown, which is committed so that it can be read before a build.
-update-reference: man/mangen
+# Two generated things are committed: the options of busctl, because a cross build cannot run its
+# --help, and the manuals as Markdown, so that they can be read before a build.
+update-reference: $(BUILT_SOURCES)
 	$(MAKE) $(AM_MAKEFLAGS) tools/busctl/busctl
+	$(PYTHON) -B $(srcdir)/man/options.py . >options.made && mv options.made $(srcdir)/man/options.def
+	$(MAKE) $(AM_MAKEFLAGS) man/mangen
 	$(PYTHON) -B $(srcdir)/man/reference.py . $(srcdir)/docs/reference
 PHONY += update-reference
-EXTRA_DIST += man/reference.py man/to_markdown.py
+EXTRA_DIST += man/options.py man/reference.py man/to_markdown.py

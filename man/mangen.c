@@ -14,13 +14,16 @@
  *     @TABLE metrics@   the metrics in busd/metrics/metrics.def
  *     @TABLE requests@  the Kafka requests in libbus/protocol/kafka.messages
  *
+ * It replaces a line such as @OPTIONS topic create@ with a whole list: the options of that command
+ * of busctl, from man/options.def. @OPTIONS global@ stands for those of every command.
+ *
  * For busd.conf.in, it replaces these lines with settings that are commented out:
  *
  *     @TABLE config-file@   the settings in busd/config/broker.def
  *     @TABLE topic-file@    the daemon's defaults for those in busd/config/topic.def
  *     @TABLE group-file@    the daemon's defaults for those in busd/config/group.def
  *
- * An unknown table name makes mangen exit with status 1. The other placeholders (@VERSION@,
+ * An unknown table or command makes mangen exit with status 1. The other placeholders (@VERSION@,
  * @BUSCTL@ …) are replaced by sed; see SUBSTITUTE in Makefile.am.
  */
 #include "protocol/apis.h"
@@ -391,9 +394,66 @@ static const struct {
     {"@TABLE topic-file@\n", put_topic_file},
 };
 
+static const struct command_option {
+    const char *mark;
+    const char *short_name; /* may be "" */
+    const char *long_name;
+    const char *value; /* "N", or choices as in "none|zstd"; "" for a flag */
+    const char *text;
+} command_options[] = {
+#define X(command, short_name, long_name, value, text)                                             \
+    {"@OPTIONS " command "@\n", (short_name), (long_name), (value), (text)},
+#include "options.def"
+#undef X
+};
+
+static void
+put_command_option(const struct command_option *option)
+{
+    fputs(".It", stdout);
+    if (option->short_name[0])
+        printf(" Fl %s ,", option->short_name);
+    printf(" Fl -%s%s", option->long_name, option->value[0] ? " Ar " : "");
+
+    /* With blanks around each bar, a long list of choices can be wrapped. */
+    for (const char *at = option->value; *at; at++) {
+        if (*at == '|')
+            fputs(" | ", stdout);
+        else
+            putchar(*at);
+    }
+    putchar('\n');
+
+    put_text(option->text);
+    end_line();
+}
+
+/* Writes the list that `mark` stands for. Returns false if no command with options has the mark. */
+static bool
+put_command_options(const char *mark)
+{
+    bool found = false;
+
+    puts(".Bl -tag -width Ds");
+    for (size_t i = 0; i < sizeof command_options / sizeof command_options[0]; i++) {
+        if (strcmp(mark, command_options[i].mark) == 0) {
+            put_command_option(&command_options[i]);
+            found = true;
+        }
+    }
+    puts(".El");
+
+    if (!found)
+        fprintf(stderr, "mangen: no such command in man/options.def: %s", mark);
+    return found;
+}
+
 static bool
 put_line(const char *line)
 {
+    if (strncmp(line, "@OPTIONS ", 9) == 0)
+        return put_command_options(line);
+
     if (strncmp(line, "@TABLE ", 7) != 0) {
         fputs(line, stdout);
         return true;

@@ -3,8 +3,8 @@
 
 usage: reference.py BUILD_DIRECTORY OUTPUT_DIRECTORY
 
-The text comes from the manuals, the tables that mangen fills, and the help of shmbusctl. Names and
-paths are those of the Debian packages, however the build was configured.
+The text comes from the manuals and the tables that mangen fills. Names and paths are those of the
+Debian packages, however the build was configured.
 """
 
 import re
@@ -15,7 +15,8 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import to_markdown
-from to_markdown import anchor, code, convert, definitions, escape, fenced, plain_text, table
+from options import list_commands
+from to_markdown import anchor, code, convert, definitions, plain_text
 
 PLACEHOLDERS = {
     "@BUSD@": "busd",
@@ -90,11 +91,6 @@ PAGES = {
         "Metrics",
         "If `http.listener` is set, `busd` serves these metrics at `/metrics`. "
         "shmbus-metrics(7) describes how to connect Prometheus, the alerts and the dashboard.",
-    ),
-    "commands.md": (
-        "Commands",
-        "These are the commands of `shmbusctl`, with the options and examples that `--help` "
-        "prints. shmbusctl(1) describes their behaviour in full.",
     ),
 }
 
@@ -190,73 +186,15 @@ def table_entries(build, name):
         yield f"### {title}\n\n{text}"
 
 
-# ---- commands ------------------------------------------------------------------------------------
-
-
-def run_tool(build, *arguments):
-    tool = build / "tools/busctl/busctl"
-    text = subprocess.check_output([tool, *arguments], encoding="utf-8")
-    return re.sub(r"\b(lt-)?busctl\b", "shmbusctl", text)
-
-
-def list_commands(build):
-    """Returns the commands under each heading of the tool's help."""
-    sections = {}
-    for heading, rows in re.findall(r"(?m)^(.*):\n(  \w.*\n(?:.+\n)*)", run_tool(build, "--help")):
-        sections[heading] = []
-        for word in re.findall(r"(?m)^  (\w+)", rows):
-            subcommands = re.findall(rf"(?m)^  ({word} [\w-]+)", run_tool(build, "help", word))
-            sections[heading] += subcommands or [word]
-    return sections
-
-
-def option_table(help_text):
-    """Formats the section "Options" of a help text. Returns "" if it has none."""
-    lines = help_text.partition("\nOptions:\n")[2].partition("\n\n")[0]
-    rows = []
-    for entry in re.split(r"(?m)^ {2,6}(?=-)", lines)[1:]:
-        option, meaning = re.split(r"\s{2,}", entry, maxsplit=1)
-        rows.append([code(option), escape(" ".join(meaning.split()))])
-    return table([["option", "meaning"], *rows]) if rows else ""
-
-
-def command_entries(build, sections, manual):
-    yield table(
-        [["purpose", "commands"]]
-        + [
-            [heading, ", ".join(f"[{command}](#{anchor(command)})" for command in commands)]
-            for heading, commands in sections.items()
-        ]
-    )
-    yield "Every command accepts these options:"
-    yield option_table(run_tool(build, "--help"))
-
-    for heading, commands in sections.items():
-        yield f"## {heading}"
-        for command in commands:
-            text = run_tool(build, "help", *command.split())
-            usage, summary, *_, examples = text.split("\n\n")
-            section = re.search(rf"(?mi)^##+ ((REQUEST AND )?{command}( AND REPLY)?)$", manual)[1]
-            details = f"[Details](man/busctl.1.md#{anchor(section)})."
-
-            yield f"### {command}"
-            yield code(usage.removeprefix("usage: "))
-            yield to_markdown.paragraph(f"{escape(summary)} {details}")
-            yield option_table(text)
-            yield fenced("\n".join(line.strip() for line in examples.splitlines()[1:]), "sh")
-
-
 def main(build, output):
     if not shutil.which("mandoc"):
         sys.exit("cannot generate the reference without mandoc: apt-get install mandoc")
 
-    sections = list_commands(build)
-    commands = sum(sections.values(), [])
+    commands = list_commands(build)
     sources = sorted(Path(__file__).parent.glob("*.[1-8].in"))
     manuals = dict(manual_page(build, path, commands) for path in sources)
 
     pages = {page: [f"# {title}", text] for page, (title, text) in PAGES.items()}
-    pages["commands.md"] += command_entries(build, sections, manuals["shmbusctl(1)"])
     for name, (page, section, introduction) in TABLES.items():
         pages[page] += [f"## {section}", introduction, *table_entries(build, name)]
 
