@@ -109,7 +109,7 @@ start(struct http_request *r, struct view_request *v)
 
     view_builder *build = view_find(query->view);
     if (!build)
-        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such endpoint: see busd(8) for the list");
+        return err_set(BUS_ERR_RESOURCE_NOT_FOUND, "no such endpoint");
 
     if (build == view_clients)
         query->topic = http_parameter(r, "writers_of");
