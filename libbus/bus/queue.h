@@ -34,10 +34,6 @@
 extern "C" {
 #endif
 
-/* If a program includes <bus/producer.h> first, the compiler gets here before its declarations. */
-struct bus_message;
-struct bus_producer;
-
 /* ---- becoming a worker ----------------------------------------------------------------------- */
 
 /**

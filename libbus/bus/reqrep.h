@@ -199,10 +199,9 @@ int bus_reply_error(
  * Unix user on the caller's host, or the login of a Kafka client. A user without a name is called
  * by its uid. busd has verified the name, unless the caller has direct access to the service.
  *
- * Returns 1. Returns 0 and an empty name if the user is unknown: the caller's libbus or the
- * partition's leader is older than 0.4.0, the request was sent by a producer and not by a
- * requester, a Kafka client has not set the header bus_user, or the record has not come from the
- * poll of a server. Thread: any. Blocks: no.
+ * Returns 1. Returns 0 and an empty name if the user is unknown: the request was sent by a producer
+ * and not by a requester, a Kafka client has not set the header bus_user, or the record has not
+ * come from the poll of a server. Thread: any. Blocks: no.
  */
 int bus_request_user(const struct bus_record *request, char *user);
 

@@ -76,7 +76,8 @@ int bus_table_open(
 /**
  * Like bus_table_open(), for a program that needs only one key, which is copied. The handle still
  * reads the whole topic, but keeps no other entry, so the size of the table costs it no memory. A
- * call that names another key fails with INVALID_ARGUMENT.
+ * call that names another key fails with INVALID_ARGUMENT. Thread: any. Blocks: like
+ * bus_table_open().
  */
 int bus_table_open_key(struct bus *bus, const char *name, const void *key, size_t key_size,
     const struct bus_config *config, struct bus_table **table);
@@ -150,8 +151,7 @@ void bus_table_on_delivery(struct bus_table *table, bus_delivery_callback *callb
  * had another value at some time during the call; reads then show that value or a later one.
  *
  * Fails with IN_DOUBT if the write may have taken effect, or may yet do so. After any other error,
- * nothing was written: TIMED_OUT, UNSUPPORTED_VERSION (busd 0.1.0), DISK_FULL, or an error of
- * bus_table_put() or of a read.
+ * nothing was written: TIMED_OUT, DISK_FULL, or an error of bus_table_put() or of a read.
  *
  * Thread: owner. Blocks: up to `delivery.timeout.ms`, plus like any read. It waits for an absent
  * busd, and may wait for an open transaction in the topic. A wake-up does not end it.
