@@ -26,7 +26,7 @@ from typing import (
 )
 
 from . import _native
-from ._asyncio import DescriptorWaits, Worker, new_future, result_of
+from ._asyncio import Worker, new_future, result_of, wait_readable
 from ._client import (
     ErrorCode,
     Wait,
@@ -550,7 +550,6 @@ class Watcher:
         self._timeout = timeout
         self._changes: list[Change] = []  # taken from libbus, and not yet returned
         self._next_yield = 0.0
-        self._waits = DescriptorWaits()
 
         self._start_lock = threading.Lock()  # a thread may still start it for an interrupted call
         self._origin: _native.Table | None = None  # the table's handle, when this one started
@@ -599,9 +598,8 @@ class Watcher:
                 if time.monotonic() >= deadline:
                     break
                 if self._native:
-                    await self._waits.wait(
-                        self._native.duplicate_fd, deadline, table._async_waiters, self._has_ended
-                    )
+                    fd = self._native.duplicate_fd()
+                    await wait_readable(fd, deadline, table._async_waiters, self._has_ended)
         except Error:
             if not self._has_ended():
                 raise

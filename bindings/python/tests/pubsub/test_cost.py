@@ -1,16 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Counts the system calls and the Python calls of publishers and subscribers."""
 
-import asyncio
-import math
-import os
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
 import unittest
-import unittest.mock
 
 sys.path.insert(0, str(pathlib.Path(__file__).parent))
 from test_pubsub import PubSubTest, harness  # noqa: E402
@@ -133,33 +129,3 @@ class CallsTest(PubSubTest):
         messages = iter(subscriber)
         with self.warns("skipped offsets 0 to 1"):
             self.assertEqual([next(messages).value() for _ in range(2)], [b"c", b"d"])
-
-    def test_async_for_keeps_its_descriptor_only_while_it_waits(self):
-        publisher, subscriber = self.publisher(self.missing), self.subscriber(self.missing)
-        subscriber.fileno()
-
-        async def main():
-            loop = asyncio.get_running_loop()
-            with unittest.mock.patch.object(loop, "add_reader", wraps=loop.add_reader) as spy:
-                # Each message is published only once the task waits for it.
-                loop.call_soon(publisher.publish, b"a")
-                async for message in subscriber:
-                    if message.offset() == 100:
-                        break
-                    subscriber._consumer._next_yield = math.inf  # however slow the machine is
-                    loop.call_soon(publisher.publish, b"a")
-                await asyncio.wait([loop.create_future()], timeout=0)
-
-            self.assertIn(spy.call_count, range(1, 50))
-            for call in spy.call_args_list:
-                self.assertFalse(loop.remove_reader(call.args[0]))
-
-        def count_eventfds():
-            links = (os.path.realpath(each) for each in pathlib.Path("/proc/self/fd").iterdir())
-            return sum("eventfd" in link for link in links)
-
-        publisher.publish(b"a")
-        subscriber.poll()
-        before = count_eventfds()
-        asyncio.run(main())
-        self.assertLessEqual(count_eventfds(), before)
