@@ -448,6 +448,28 @@ def test_resets_and_deletes(bus):
     assert describe(bus, "wide")["partitions"] == []
 
 
+def test_deletes_many_queues():
+    """A topic stays only for a queue that remains, and the requests grow no faster than the job."""
+    names = [f"q{i}" for i in range(12)]
+    with harness.Bus(settings={**harness.SMALL_SEGMENTS, **SETTINGS}) as bus:
+        bus.start()
+        for name in names:
+            bus.busctl("queue", "create", name)
+        bus.busctl("queue", "create", "goes", "-t", "q1")
+        bus.busctl("queue", "create", "stays", "-t", "q2")
+
+        done = bus.busctl("queue", "delete", "goes", *names)
+        assert re.findall(r"keeping topic (\S+), which queue (\S+)", done.stderr) == [
+            ("q2", "stays")
+        ]
+        assert "topic q1: deleted" in done.stdout, done
+
+        text = web.get(bus, "/metrics").body.decode()
+        pattern = r'^shmbus_request_duration_seconds_count.*"DescribeShareGroupOffsets".* (\d+)$'
+        assert int(re.search(pattern, text, re.M)[1]) < 6 * len(names)
+        assert bus.stop() == 0
+
+
 def test_resets_under_open_sessions(bus):
     """A session that outlasts a reset gets the jobs again.
 

@@ -22,6 +22,15 @@ static const char *const examples[] = {
     NULL,
 };
 
+/**
+ * The groups at the start of the command, and their offsets. Without this snapshot, each of many
+ * queues would cost a request for each other group.
+ */
+struct group_snapshot {
+    struct bus_groups *groups;    /* owned; NULL until it is needed */
+    struct bus_commits **commits; /* owned; one for each group, or NULL if that is unknown */
+};
+
 static bool
 owns_dead_letters(const struct queue *queue)
 {
@@ -96,25 +105,57 @@ may_have_reader(const struct ctl *ctl, struct bus *bus, const char *topic)
     return is_read;
 }
 
-static bool
-may_delete_topic(
-    const struct ctl *ctl, struct bus *bus, const struct queue *queue, const char *topic)
+static void
+snapshot_fini(struct group_snapshot *snapshot)
 {
-    struct bus_groups *groups;
-    if (bus_groups_fetch(bus, NULL, &groups) < 0) {
+    for (size_t i = 0; snapshot->commits && i < bus_groups_count(snapshot->groups); i++)
+        bus_commits_free(&snapshot->commits[i]);
+    free(snapshot->commits);
+    bus_groups_free(&snapshot->groups);
+    *snapshot = (struct group_snapshot){0};
+}
+
+static int
+snapshot_init(struct group_snapshot *snapshot, struct bus *bus)
+{
+    int rc = bus_groups_fetch(bus, NULL, &snapshot->groups);
+    if (rc < 0)
+        return rc;
+
+    snapshot->commits = calloc(bus_groups_count(snapshot->groups) + 1, sizeof *snapshot->commits);
+    if (!snapshot->commits) {
+        snapshot_fini(snapshot);
+        return err_no_memory();
+    }
+
+    struct bus_group_state state;
+    for (size_t i = 0; bus_groups_get(snapshot->groups, i, &state) == 0; i++)
+        if (state.members == 0 &&
+            bus_commits_fetch(bus, &state.group, 1, &snapshot->commits[i]) < 0)
+            bus_commits_free(&snapshot->commits[i]);
+    return 0;
+}
+
+static bool
+may_delete_topic(const struct ctl *ctl, struct bus *bus, const struct queue *queue,
+    const char *topic, struct group_snapshot *snapshot)
+{
+    if (!snapshot->groups && snapshot_init(snapshot, bus) < 0) {
         note_unknown_readers(ctl, topic);
         return false;
     }
 
+    /* The snapshot only rules out idle groups. The others are looked up again, because they may
+     * have committed meanwhile, or this command may have deleted them. */
     struct bus_group_state state;
     bool is_shared = false;
-    for (size_t i = 0; !is_shared && bus_groups_get(groups, i, &state) == 0; i++)
-        is_shared = queue_may_share_topic(bus, queue, topic, groups, i);
+    for (size_t i = 0; !is_shared && bus_groups_get(snapshot->groups, i, &state) == 0; i++)
+        if (!snapshot->commits[i] || queue_reads_topic(snapshot->commits[i], topic))
+            is_shared = queue_may_share_topic(bus, queue, topic, snapshot->groups, i);
 
     if (is_shared)
         ctl_note(ctl, "keeping topic %s, which %s %s may still need; see 'topic delete'", topic,
             strcmp(state.type, "share") == 0 ? "queue" : "group", state.group);
-    bus_groups_free(&groups);
     return !is_shared && !may_have_reader(ctl, bus, topic);
 }
 
@@ -131,16 +172,18 @@ note_scheduled(const struct ctl *ctl, const struct queue *queue, bool deletes_ow
 }
 
 static int
-delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm)
+delete_queue(struct ctl *ctl, struct bus *bus, const struct queue *queue, bool confirm,
+    struct group_snapshot *snapshot)
 {
     /* Delete only the topics that are named after the queue, and that nobody else reads. */
     const char *topics[2];
     size_t count = 0;
     if (queue_reads_topic(queue->commits, queue->name) &&
-        may_delete_topic(ctl, bus, queue, queue->name))
+        may_delete_topic(ctl, bus, queue, queue->name, snapshot))
         topics[count++] = queue->name;
     note_scheduled(ctl, queue, count > 0);
-    if (owns_dead_letters(queue) && may_delete_topic(ctl, bus, queue, queue->dead_letter_topic))
+    if (owns_dead_letters(queue) &&
+        may_delete_topic(ctl, bus, queue, queue->dead_letter_topic, snapshot))
         topics[count++] = queue->dead_letter_topic;
 
     if (confirm) {
@@ -176,13 +219,20 @@ run(struct ctl *ctl, struct opts *opts)
     if (code != CTL_OK || (code = ctl_connect(ctl)) != CTL_OK)
         return code;
 
+    struct group_snapshot snapshot = {0};
+    bool confirm = !yes && ctl_is_interactive();
     for (char **name = opts_arguments(opts); *name; name++) {
         struct queue queue;
         if (queue_init(ctl, ctl->bus, *name, &queue) != CTL_OK ||
-            delete_queue(ctl, ctl->bus, &queue, !yes && ctl_is_interactive()) != CTL_OK)
+            delete_queue(ctl, ctl->bus, &queue, confirm, &snapshot) != CTL_OK)
             code = CTL_FAILED;
         queue_fini(&queue);
+
+        /* The user may have taken hours to answer. */
+        if (confirm)
+            snapshot_fini(&snapshot);
     }
+    snapshot_fini(&snapshot);
     return code;
 }
 
