@@ -10,8 +10,10 @@
 static void
 open_group(struct pattern_cost *cost, struct pattern_group *group)
 {
-    *group = (struct pattern_group){
-        .before = cost->total, .can_start_be_empty = true, .can_last_be_empty = true};
+    *group = (struct pattern_group){.before = cost->total,
+        .shared_ambiguities = cost->total.ambiguities,
+        .can_start_be_empty = true,
+        .can_last_be_empty = true};
     cost->group = group;
 }
 
@@ -35,6 +37,14 @@ end_alternative(struct pattern_cost *cost)
 
     group->max_anchors = max_i64(group->max_anchors, cost->total.anchors);
     cost->total.anchors = group->before.anchors;
+
+    /* An alternative that needs a character adds to the work for the others, but does not
+     * multiply it. */
+    if (cost->total.ambiguities > group->shared_ambiguities)
+        group->paths += INT64_C(1) << cost->total.ambiguities;
+    if (can_be_empty)
+        group->shared_ambiguities = cost->total.ambiguities;
+    cost->total.ambiguities = group->shared_ambiguities;
 }
 
 void
@@ -45,6 +55,8 @@ pattern_cost_add(struct pattern_cost *cost, char c)
         end_alternative(cost);
         if (c == ')') {
             cost->total.anchors = group->max_anchors;
+            while (INT64_C(1) << cost->total.ambiguities < group->paths)
+                cost->total.ambiguities++;
             cost->before_last = group->before;
             cost->group--;
             cost->group->can_last_be_empty = group->has_empty_alternative;
@@ -104,7 +116,8 @@ pattern_cost_check(const struct pattern_cost *cost)
         cost->total.operators > PATTERN_OPERATORS_MAX)
         return "with its repetitions written out, it exceeds 2,000 operators or 100,000 "
                "characters: use * or + for a count, or use several patterns";
-    if (cost->total.ambiguities > PATTERN_AMBIGUITIES_MAX)
+    if (cost->total.ambiguities > PATTERN_AMBIGUITIES_MAX ||
+        cost->group->paths > 1 << PATTERN_AMBIGUITIES_MAX)
         return "more than 10 parts can match nothing in two ways, like (a?)*: simplify them";
     if (cost->total.anchors > PATTERN_ANCHORS_MAX)
         return "one alternative has more than 6 of ^ and $: remove those in its middle";

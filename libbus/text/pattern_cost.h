@@ -14,8 +14,7 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-/* libbus(3) and the messages state these. Within them, regcomp() takes a few hundred MiB at most.
- */
+/* libbus(3) and the messages state these. */
 enum {
     PATTERN_CHARACTERS_MAX = 100000,
     PATTERN_OPERATORS_MAX = 2000,
@@ -38,6 +37,8 @@ struct pattern_counts {
 struct pattern_group {
     struct pattern_counts before; /* the counts at its opening parenthesis */
     int64_t max_anchors;          /* the highest count at the end of an alternative */
+    int64_t paths;                /* 2 to the power of the ambiguities, for all alternatives */
+    int64_t shared_ambiguities;   /* the count with which the next alternative begins */
     bool has_empty_alternative;   /* among those that have ended */
     bool can_start_be_empty;      /* the current alternative, without its last element */
     bool can_last_be_empty;

@@ -103,11 +103,14 @@ COSTLY_PATTERNS = {
     "^" + "(a?|b?)" * 60: "two ways",
     "^" + "($.*^)" * 300: "^ and $",
     "^(a?){0,250}": "two ways",
+    "^(" + "(a?)*(a?)*|" * 10 + "b)" + "b?" * 1000: "two ways",
+    "^(" + ("(a?)*" * 10 + "b|") * 24 + "b)": "two ways",
+    "^" + "((a?)*(a?)*|b)" * 15: "two ways",
 }
 
 
 def test_cost_of_patterns(bus):
-    """A pattern that would take gigabytes or minutes is rejected, and a long list of names is not."""
+    """A pattern that would take gigabytes or minutes is rejected, and a list of names is not."""
 
     def limit_memory():
         if not harness.SANITIZED:  # whose shadow memory counts as data
@@ -128,7 +131,8 @@ def test_cost_of_patterns(bus):
         harness.expect_failure(consume(pattern), 2, "invalid topic pattern", reason)
 
     names = "|".join(f"^cost{number}$" for number in range(500))
-    for pattern in names, r"^[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$":
+    prefixes = "|".join(f"^cost{number}(.*)?" for number in range(450, 500))
+    for pattern in names, prefixes, r"^cos[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$":
         done = consume(pattern)
         assert (done.returncode, done.stdout.count("\n")) == (0, 1), done
 
