@@ -75,6 +75,8 @@ def test_writers_and_groups(bus):
     """The list shows writers on both paths, and a group member."""
     bus.busctl("topic", "create", "direct")
     bus.busctl("topic", "create", "checked", "-c", "flush.messages=1")
+    described = bus.busctl("topic", "describe", "direct").stdout
+    assert "writers that you may see, since busd started: none" in described.lower(), described
     pause = "worker.pause_us=50000"
     workers = [bus.worker("produce", topic, 1, 0, pause) for topic in ("direct", "checked")]
     member = bus.worker("group", "t", 0, 0, "group.id=billing", "auto.offset.reset=earliest")

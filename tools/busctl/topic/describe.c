@@ -76,7 +76,9 @@ put_writers(struct ctl *ctl, struct bus *bus, const char *topic)
     if (rc > 0)
         ctl_note(ctl, "%s may have other writers: a broker has not responded", topic);
 
-    out_list(ctl->out, "writers");
+    /* busd hides the clients of other users, so a bare "none" could be false. */
+    bool says_none = !ctl->json && bus_clients_get(writers, 0, &writer) != 0;
+    out_list(ctl->out, says_none ? "writers that you may see, since busd started" : "writers");
     for (size_t i = 0; bus_clients_get(writers, i, &writer) == 0; i++) {
         bool has_left = writer.connections == 0;
         out_object(ctl->out, NULL);
