@@ -238,6 +238,17 @@ apply_record(struct controller *controller, const struct quorum_item *item,
     return rc;
 }
 
+void
+apply_set_loaded_index(struct controller *controller, int64_t index)
+{
+    controller->applied_index = index;
+
+    /* A stored image does not say when a topic got its partitions. With too low an index, a
+     * subscriber would take a new topic for one that was hidden from it, and count no loss. */
+    for (size_t i = 0; i < controller->image.topic_count; i++)
+        controller->image.by_id[i]->partitions_index = index;
+}
+
 static int
 apply_entry(struct controller *controller, const struct quorum_item *item)
 {
@@ -274,7 +285,7 @@ on_install(void *context, const struct metadata_delta *delta)
 {
     const struct install *install = context;
     if (delta->type == METADATA_SNAPSHOT) {
-        install->controller->applied_index = install->index;
+        apply_set_loaded_index(install->controller, install->index);
         install->controller->store.is_all_changed = true;
     }
     notify(install->controller, delta);

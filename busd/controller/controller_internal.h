@@ -40,6 +40,9 @@ int apply_item(struct controller *controller, const struct quorum_item *item);
  */
 int apply_check_encoding(const uint8_t *bytes, size_t size);
 
+/** Sets the index of an image that was loaded from the disk or from a snapshot. */
+void apply_set_loaded_index(struct controller *controller, int64_t index);
+
 /** Offers the image to the quorum as a snapshot, unless memory is short. */
 void apply_offer_snapshot(struct controller *controller);
 

@@ -158,7 +158,8 @@ open_all(struct controller *controller, const struct settings *static_settings)
     if (rc < 0)
         return err_prefix(rc, "metadata in %s", metastore_dir(controller->metastore));
     image_set_local_node(&controller->image, controller_node_id(controller));
-    controller->applied_index = controller->store.tried_index = controller->store.saved_index;
+    controller->store.tried_index = controller->store.saved_index;
+    apply_set_loaded_index(controller, controller->store.saved_index);
 
     rc = raft_store_open(controller->metastore, &controller->raft_store);
     if (rc < 0)

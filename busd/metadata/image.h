@@ -69,8 +69,8 @@ struct topic_image {
     struct settings settings;          /* inherits from the image's settings */
     struct topic_image *prev, *next;   /* in with_unrelated_origin; `prev` is NULL otherwise */
 
-    /* The index of the metadata record that has added its newest partitions, or 0 if this process
-     * has them from a stored image. The controller sets it, and it is not replicated. */
+    /* The index of the metadata record that has added its newest partitions, or that of the stored
+     * image from which this process has them. The controller sets it, and it is not replicated. */
     int64_t partitions_index;
 };
 

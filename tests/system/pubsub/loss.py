@@ -170,6 +170,26 @@ def test_history_before_a_grant(bus, first, writers):
     assert read_to_the_end(subscriber) == subscriber("s.lost_messages()") > 0
 
 
+def test_recreated_topic(bus):
+    """A pattern counts the loss in a topic that was recreated between two polls."""
+    program = Program(bus)
+    program(f"{SMALL}; s = Subscriber('^news'); p.close()")
+    bus.busctl("topic", "delete", "news", "-y")
+    program(SMALL)
+    overtake(bus, program)
+    assert read_to_the_end(program) == program("s.lost_messages()") > 0
+
+
+def test_new_topic_before_a_restart(bus):
+    """The loss in a new topic counts even if busd restarts before the subscriber finds it."""
+    program = Program(bus)
+    program(f"s = Subscriber('^news'); {SMALL}")
+    overtake(bus, program)
+    bus.stop()
+    bus.start()
+    assert read_to_the_end(program) == program("s.lost_messages()") > 0
+
+
 def test_cluster():
     """A subscriber on a host without a replica counts its loss, and its broker reports that."""
     with cluster.Cluster(2) as brokers:
