@@ -156,6 +156,57 @@ def test_no_false_denials(host):
     host.bus.busd.wait_for_line("denied DescribeConfigs")
 
 
+def expect_no_denial(host, start):
+    """Fails if the log has a denial after its first `start` characters."""
+    host.must("shmbus", f"queue create marker{start}")
+    host.bus.busd.wait_for_line(f"queue marker{start}: created")
+    assert re.findall(".* denied .*", host.bus.busd.err()[start:]) == []
+
+
+@pytest.mark.parametrize("user", ["monitor", "inspector"])
+def test_declaring_an_unstarted_queue(host, user):
+    """The {user} may not start a queue without offsets, and causes no denial by declaring it."""
+    name = f"unstarted-{user}"
+    host.must("shmbus", f"queue create {name}")
+    host.must("shmbus", f"group delete-offsets {name} {name} -y")
+    if user == "inspector":
+        host.must("shmbus", f"acl add {user} -g {name} -o describe -x -y")
+    start = len(host.bus.busd.err())
+    host.must(user, f"queue create {name}")
+    expect_no_denial(host, start)
+
+
+@pytest.mark.parametrize("is_admin", [False, True])
+def test_starting_a_closed_queue(is_admin):
+    """Of the users that may not read its jobs, only an administrator starts a queue: {is_admin}."""
+    settings = {"super.users": "User:nobody"} if is_admin else {}
+    with harness.Bus(settings=settings) as bus:
+        bus.directory.chmod(0o755)
+        bus.start()
+        rights = "-c", "access.read=user:root", "-c", "access.direct=user:root"
+        bus.busctl("queue", "create", "sealed", *rights)
+        bus.busctl("group", "delete-offsets", "sealed", "sealed", "-y")
+
+        command = bus.program("busctl"), "--socket", bus.socket, "queue", "create", "sealed"
+        done = bus.run(*command, preexec=harness.drop_root)
+        assert done.returncode == 0, done
+        assert ('"topic"' in bus.busctl("group", "describe", "--json", "sealed").stdout) == is_admin
+        assert "denied" not in bus.busd.err()
+
+
+def test_retry_without_settings(host):
+    """A user may send dead letters back without the right to see the settings of their topic."""
+    host.must("shmbus", "queue create faxes -c share.delivery.count.limit=1")
+    host.must("shmbus", "produce faxes")
+    host.run("shmbus", "work -c 1 faxes -- false")
+    harness.until(lambda: host.bus.partitions("faxes.dead")[0]["end_offset"], "the dead letter")
+    host.must("shmbus", "topic delete-records -y faxes --before 1")  # only the copy is left
+    host.must("shmbus", "acl add analytics -t faxes.dead -o read -o delete -x -y")
+    start = len(host.bus.busd.err())
+    assert "1 job sent back" in host.must("analytics", "queue retry faxes")
+    expect_no_denial(host, start)
+
+
 def test_listed_offsets():
     """A list of one write-only topic causes no denial, but a command that fails at two does."""
     with harness.Bus() as bus:
