@@ -104,8 +104,8 @@ void dispatch_reset(void *context, const char *topic, int32_t partition, int64_t
 PyObject *consumer_poll(struct consumer *self, PyObject *args);
 
 /**
- * next_message(listener, loop) makes one turn of a loop. It waits for a Message, and meanwhile runs
- * signal handlers and forwards the log messages. Returns None after stop().
+ * next_message(listener, loop) makes one turn of a loop: it forwards the log messages, and waits up
+ * to WAIT_SLICE_MS for a Message. Returns None if there is none.
  */
 PyObject *consumer_next_message(struct consumer *self, PyObject *const *args, Py_ssize_t count);
 

@@ -114,7 +114,7 @@ class CallsTest(PubSubTest):
         published = [self.calls_of(publisher.publish, b"a") for _ in range(5)]
         received = [self.calls_of(messages.__next__) for _ in range(5)]
         self.assertEqual(min(published, key=len), ["publish", "send"])
-        self.assertEqual(min(received, key=len), ["_iterate"])
+        self.assertEqual(min(received, key=len), ["_iterate", "next_message"])
 
     def test_a_send_logs_what_libbus_has_found(self):
         self.publisher(self.missing, storage="16m")
