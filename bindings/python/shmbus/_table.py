@@ -337,12 +337,17 @@ class Table(ReopeningClient, MutableMapping[str, bytes]):
         return default
 
     def popitem(self) -> tuple[str, bytes]:
-        """Removes the first entry of copy(), like pop(), and returns its key and value."""
-        while (key := self._read(_native.Table.first_key)) is not None:
-            # The key may have expired, or been deleted, since the first read.
-            if (value := self.pop(key, None)) is not None:
-                return key, value
-        raise KeyError("the table is empty")
+        """Removes the first entry of a loop, like pop(), and returns its key and value."""
+        if type(self).__iter__ is not Table.__iter__:  # a subclass may hide or rename keys
+            return super().popitem()
+
+        # The inherited method would copy the table for its first key.
+        key = self._read(_native.Table.first_key)
+        if key is None:
+            raise KeyError("the table is empty")
+        value = self[key]
+        del self[key]
+        return key, value
 
     def setdefault(self, key: Key, default: Data = None) -> bytes:
         """Returns the value of a key as bytes. If the key is missing, first puts `default`."""

@@ -90,6 +90,21 @@ class TableTest(BusTest):
         table.clear()
         self.assertRaises(KeyError, table.popitem)
 
+    def test_popitem_uses_the_methods_of_a_subclass(self):
+        class Decoding(shmbus.Table):
+            def __getitem__(self, key):
+                return super().__getitem__(key).decode()
+
+        class Hiding(shmbus.Table):
+            def __iter__(self):
+                return (key for key in super().__iter__() if key != "hidden")
+
+        table = self.table()
+        table.update(a=b"1", hidden=b"2", b=b"3")
+        for kind, item in (Decoding, ("a", "1")), (Hiding, ("b", b"3")):
+            with self.subTest(kind.__name__), kind(self.topic, self.config()) as other:
+                self.assertEqual(other.popitem(), item)
+
     def test_compare_and_set(self):
         table, other = self.table(), self.table()
         self.assertIs(table.compare_and_set("mode", None, b""), True)
