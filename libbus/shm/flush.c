@@ -147,6 +147,19 @@ active_segment_seq(const struct shm_partition *mapping)
     return atomic_load_explicit(&mapping->control->active_seq, memory_order_acquire);
 }
 
+/*
+ * Syncs the file of `fd`, or the segment's mapping if that is -1. Returns false with errno set. On
+ * FUSE, a signal for the program's thread can interrupt the call, which is no failure of the disk.
+ */
+static bool
+sync_data(const struct shm_segment *segment, int fd)
+{
+    while ((fd < 0 ? msync(segment->bytes, segment->capacity, MS_SYNC) : fdatasync(fd)) < 0)
+        if (errno != EINTR)
+            return false;
+    return true;
+}
+
 /* Syncs a segment, and before it the file system if `with_file_system` is set. */
 static int
 sync_segment(
@@ -155,7 +168,7 @@ sync_segment(
     /* The descriptor was closed to save descriptors, and a new one would need busd. */
     if (segment->fd < 0 && !with_file_system && segment->capacity == segment->full_capacity) {
         /* This is fdatasync() on the mapped file, unless the guard has replaced the mapping. */
-        if (msync(segment->bytes, segment->capacity, MS_SYNC) < 0)
+        if (!sync_data(segment, -1))
             return sync_failed(mapping);
         if (!segment->corrupt)
             return 0;
@@ -164,7 +177,8 @@ sync_segment(
     int fd = shm_partition_get_fd(mapping, segment);
     if (fd < 0)
         return fd;
-    int rc = (with_file_system && syncfs(fd) < 0) || fdatasync(fd) < 0 ? sync_failed(mapping) : 0;
+    int rc =
+        (with_file_system && syncfs(fd) < 0) || !sync_data(segment, fd) ? sync_failed(mapping) : 0;
     shm_segment_put_fd(segment, fd);
     return rc;
 }

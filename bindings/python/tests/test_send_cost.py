@@ -189,6 +189,12 @@ class OwnFlushTest(ChildTest):
         outputs = self.run_each(code, "before:fdatasync@.log:1+:hold", hangs)
         self.assertEqual(outputs, ["[True, True]\n"] * 2)
 
+    def test_a_signal_in_the_flush_is_no_failure_of_the_disk(self):
+        """Unlike those of libbus, the thread in send() gets signals. FUSE then returns EINTR."""
+        code = 'print([producer.send(topic, b"x").offset for _ in range(5)])'
+        done = self.run_child(code, "before:fdatasync@.log:2:EINTR")
+        self.assertEqual((done.stdout, self.fault_count()), ("[0, 1, 2, 3, 4]\n", 1))
+
     def test_a_failed_flush_is_raised(self):
         fails = self.bus.directory / "fails"
         code = f"""
