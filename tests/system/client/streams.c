@@ -5,6 +5,7 @@
  *     streams COUNT plain|large|callback flush|crash [LINGER_MS]
  *     streams PARTITIONS overflow crash
  *     streams COUNT threads crash
+ *     streams 1 cancel crash
  *     streams COUNT send|loan|paced sleeps
  */
 #include <bus/bus.h>
@@ -147,6 +148,31 @@ send_on_threads(struct bus_topic *topic, long count)
     raise(SIGKILL);
 }
 
+static void *
+send_when_cancelled(void *topic)
+{
+    pthread_cancel(pthread_self());
+    int rc = bus_send(topic, &(struct bus_message){.value = "x", .value_size = 1}, NULL);
+    return rc < 0 ? topic : NULL;
+}
+
+/* Sends on a cancelled thread after the end of the input, by when another one must be flushing. */
+static void
+cancel_waiter(struct bus_topic *topic)
+{
+    struct thread_work work = {topic, 1};
+    pthread_t flusher, waiter;
+    void *result = NULL;
+    if (pthread_create(&flusher, NULL, send_each, &work) != 0 || getchar() != EOF ||
+        pthread_create(&waiter, NULL, send_when_cancelled, topic) != 0)
+        errx(1, "cannot start a thread");
+
+    pthread_join(waiter, &result);
+    if (result != topic)
+        errx(1, "the send has not timed out");
+    raise(SIGKILL);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -156,6 +182,8 @@ main(int argc, char **argv)
     struct bus_config *config = bus_config_new();
     if (argc > 4)
         check(bus_config_set(config, "linger.ms", argv[4]));
+    if (strcmp(argv[2], "cancel") == 0)
+        check(bus_config_set(config, "delivery.timeout.ms", "2000"));
     check(bus_open(NULL, &bus));
     check(bus_producer_open(bus, config, &producer));
     if (strcmp(argv[2], "callback") == 0)
@@ -166,6 +194,8 @@ main(int argc, char **argv)
         overflow(topic, count);
     if (strcmp(argv[2], "threads") == 0)
         send_on_threads(topic, count);
+    if (strcmp(argv[2], "cancel") == 0)
+        cancel_waiter(topic);
     if (strcmp(argv[3], "sleeps") == 0) {
         print_sleeps(bus, topic, argv[2], count);
         count = 0;

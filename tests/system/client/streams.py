@@ -3,6 +3,7 @@
 
 import collections
 import signal
+import subprocess
 
 import harness
 import pytest
@@ -71,6 +72,23 @@ def test_threads_share_flushes():
         flushes = (bus.directory / "faults").read_text().count(" fdatasync ")
         assert 120 / 8 <= flushes <= 120 / 3
         assert bus.busctl("consume", "-e", "--durable", "t").stdout.split() == ["x"] * 120
+
+
+@pytest.mark.direct
+def test_waiting_for_a_flush_is_no_cancellation_point():
+    """The thread would end with a lock held, and all later sends would hang."""
+    with harness.Bus(settings={"flush.interval.ms": 3600000}) as bus:
+        bus.start()
+        bus.busctl("topic", "create", "t")
+        switch, faults = bus.directory / "hold", bus.directory / "faults"
+        switch.touch()
+        extra = {"BUS_SOCKET": str(bus.socket)}
+        env = bus.environment(fault="before:fdatasync:1:hold", when=switch, extra=extra)
+        command = [PROGRAM, 1, "cancel", "crash"]
+        program = bus.spawn(command, "streams", env=env, stdin=subprocess.PIPE)
+        with program.popen.stdin:
+            harness.until(lambda: faults.exists() and faults.read_text(), "the flush")
+        assert program.wait() == -signal.SIGKILL, program.tail()
 
 
 def test_slow_preallocation():
