@@ -23,12 +23,19 @@ enum {
     FORWARDED_SILENCE_MS = 45000,
 };
 
+static bool
+is_read_of(const struct partition_usage *usage, const struct topic_image *topic)
+{
+    bool reads = usage->key.kind == USAGE_FETCH || usage->key.kind == USAGE_REPORTED;
+    return reads && uuid_equal(&usage->key.topic_id, &topic->id);
+}
+
 /** Returns true if the session reads the topic, or has more usages than are kept. */
 static bool
 may_read(const struct activity *activity, const struct topic_image *topic)
 {
     for (const struct partition_usage *usage = activity->usages; usage; usage = usage->hh.next)
-        if (usage->key.kind != USAGE_PRODUCE && uuid_equal(&usage->key.topic_id, &topic->id))
+        if (is_read_of(usage, topic))
             return true;
     return HASH_COUNT(activity->usages) >= SESSION_USAGES_MAX;
 }
@@ -132,7 +139,7 @@ count_client_readers(struct activity *client, const struct topic_image *topic)
      * not be added. Only libbus reports how many readers share a usage. */
     int32_t count = selectors_count_subscribers(&client->selectors, topic->name, false);
     for (const struct partition_usage *usage = client->usages; usage; usage = usage->hh.next)
-        if (usage->key.kind != USAGE_PRODUCE && uuid_equal(&usage->key.topic_id, &topic->id))
+        if (is_read_of(usage, topic))
             count = (int32_t)max_i64(count, max_i64(usage->readers, 1));
     return count;
 }
