@@ -141,6 +141,9 @@ def test_metadata(bus, client):
         def request(topics, **values):
             response = client.call("Metadata", version, Topics=topics, **values)
             found = response.pop("Topics")
+            if topics is None and version >= 9 and bus.transport == "unix":  # our own tags
+                first, second = (topic.pop("PartitionsIndex") for topic in found)
+                assert 0 < first < second <= response.pop("MetadataIndex"), response
             check_cluster(version, response, "IncludeClusterAuthorizedOperations" in values)
             return found
 
