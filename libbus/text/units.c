@@ -171,7 +171,7 @@ const char *
 units_hint(const char *text, const char *unit)
 {
     if (strcmp(unit, "bytes") == 0)
-        return " (suffixes are allowed: 64k, 1.5m, 1GiB; but kB, MB and GB are powers of 1000)";
+        return " (suffixes are allowed: 64k, 1m, 1.5GiB; but 1kB, 1MB and 1GB are powers of 1000)";
     if (units_may_mean_months(text, unit))
         return " (M would mean minutes, not months: write m for minutes, or d for days)";
     return microseconds_in(unit) != 0 ? " (suffixes are allowed: ms, s, m, h, d, w)" : "";
