@@ -48,7 +48,7 @@ README_ROWS = {
     "messages per second": ("streams", "C, highest rate"),
     "delay of a message, at 1,000 per second": ("streams", "C, delay at 1,000/s"),
     "a call each millisecond": ("calls", "C, a call each millisecond"),
-    "calls without a pause, while both sides spin": ("calls", "C, a call, one caller"),
+    "calls without a pause, for which shmbus spins": ("calls", "C, a call, one caller"),
     "a write that waits for the disk": ("writes", "C, one write"),
 }
 
