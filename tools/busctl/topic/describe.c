@@ -79,6 +79,7 @@ put_writers(struct ctl *ctl, struct bus *bus, const char *topic)
     /* busd hides the clients of other users, so a bare "none" could be false. */
     bool says_none = !ctl->json && bus_clients_get(writers, 0, &writer) != 0;
     out_list(ctl->out, says_none ? "writers that you may see, since busd started" : "writers");
+
     for (size_t i = 0; bus_clients_get(writers, i, &writer) == 0; i++) {
         bool has_left = writer.connections == 0;
         out_object(ctl->out, NULL);
@@ -87,6 +88,7 @@ put_writers(struct ctl *ctl, struct bus *bus, const char *topic)
         out_offset(ctl->out, "pid", writer.pid);
         out_text(ctl->out, "address", *writer.address ? writer.address : NULL);
         out_integer(ctl->out, "broker", writer.node_id);
+
         out_text(ctl->out, "state", has_left ? "last writer" : "connected");
         if (has_left)
             out_time(ctl->out, "left", clock_wall_ms() - writer.left_ms);
@@ -94,6 +96,7 @@ put_writers(struct ctl *ctl, struct bus *bus, const char *topic)
             out_none(ctl->out, "left");
         out_end(ctl->out);
     }
+
     out_end(ctl->out);
     bus_clients_free(&writers);
     return CTL_OK;
