@@ -133,16 +133,17 @@ def test_json_notations():
         (
             "-k ,",
             "\ufeffa,1\r\n\ufeffb,\r2\r\r\nc,3\r",
-            [("a", "1"), ("\ufeffb", "\r2\r"), ("c", "3\r")],
+            [("a", "1"), ("b", "\r2\r"), ("c", "3\r")],
         ),
+        ("-k ,", "a,\ufeff1\r\n\ufeff", [("a", "\ufeff1")]),
         ("-Z -k ,", "a,\r\n", [("a", None)]),
         ("-k ,", "\ufeff", []),
-        (r"-k , -D \n", "\ufeffa,1\r\n", [("a", "1\r")]),
+        (r"-k , -D \n", "\ufeffa,1\r\n\ufeffb,2", [("a", "1\r"), ("\ufeffb", "2")]),
         (r"-k , -D \r\n", "\ufeffa,1\r\r\n", [("a", "1\r")]),
-        ("-J", '\ufeff{"value":"1"}\r\n\r\n', [(None, "1")]),
+        ("-J", '\ufeff{"value":"1"}\r\n\r\n' * 2, [(None, "1")] * 2),
         ("--key k", "\ufeff1\r\n", [("k", "\ufeff1\r")]),
     ],
-    ids=["keys", "tombstone", "empty", "newline", "crlf", "json", "plain"],
+    ids=["keys", "value", "tombstone", "empty", "newline", "crlf", "json", "plain"],
 )
 def test_windows_text(options, text, expected, request):
     """With -k or -J, each file loses its byte-order mark and, without -D, the CR of each CRLF."""
@@ -174,6 +175,11 @@ def test_other_encodings():
     bus.busctl("produce", "-k", ":", "encodings", path)
     bus.busctl("produce", "encodings", "-w", path)
     assert values("encodings") == [encoded(b"\xff\xfe\0"), encoded(b"k:\xff\xfe\0\n")]
+
+    # Only the first line can show that a file is in UTF-16.
+    path.write_bytes(b"k:1\n\xff\xfe:2\n")
+    bus.busctl("produce", "-k", ":", "encodings", path)
+    assert contents("encodings")[-1]["key"] == encoded(b"\xff\xfe")
 
 
 @pytest.mark.unsanitized("a sanitizer needs more memory than the limit")

@@ -131,16 +131,21 @@ make_job(const struct produce *produce, struct run *run, struct bus_message *mes
 
 /**
  * Removes what Windows and spreadsheets add to a text: the byte-order mark at its start, and the CR
- * before each newline. Returns 0, PRODUCE_SKIP if the input has only the mark, or INVALID_FORMAT.
+ * before each newline. Returns 0, PRODUCE_SKIP if only a mark is left, or INVALID_FORMAT.
  */
 static int
 trim_text(const struct produce *produce, const struct run *run, const char **record, size_t *size)
 {
-    int mark_size = run->number == 1 ? encoding_skip_mark(*record, *size) : 0;
-    if (mark_size < 0)
+    /* After `cat a.csv b.csv`, any line can be the start of a file. But a later record that begins
+     * like UTF-16 has a binary key, and with -D, so may one that begins like UTF-8. */
+    bool is_first = run->number == 1;
+    int mark_size = is_first || !produce->has_separator ? encoding_skip_mark(*record, *size) : 0;
+    if (mark_size < 0 && is_first)
         return mark_size;
-    *record += mark_size;
-    *size -= (size_t)mark_size;
+    if (mark_size > 0) {
+        *record += mark_size;
+        *size -= (size_t)mark_size;
+    }
 
     bool has_delimiter = !run->input.is_exhausted;
     if (*size == 0)
