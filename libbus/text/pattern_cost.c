@@ -20,7 +20,7 @@ open_group(struct pattern_cost *cost, struct pattern_group *group)
 void
 pattern_cost_init(struct pattern_cost *cost, struct pattern_group *groups)
 {
-    *cost = (struct pattern_cost){0};
+    *cost = (struct pattern_cost){.outermost = groups};
     open_group(cost, groups);
 }
 
@@ -29,6 +29,10 @@ end_alternative(struct pattern_cost *cost)
 {
     struct pattern_group *group = cost->group;
     bool can_be_empty = group->can_start_be_empty && group->can_last_be_empty;
+
+    if (group == cost->outermost && !group->can_start_be_empty)
+        cost->total.operators -=
+            min_i64(cost->total.operators - cost->operators_before_tail, PATTERN_FREE_OPERATORS);
 
     cost->total.operators++;
     cost->total.ambiguities += can_be_empty && group->has_empty_alternative;
@@ -64,7 +68,13 @@ pattern_cost_add(struct pattern_cost *cost, char c)
         return;
     }
 
+    bool is_in_head = group == cost->outermost && group->can_start_be_empty;
+    if (is_in_head)
+        cost->operators_before_tail = cost->total.operators;
+
+    /* The first anchor is free too, because a list has one for each of its patterns. */
     bool is_anchor = c == '^' || c == '$';
+    bool is_free = c == '^' && is_in_head && cost->total.anchors == 0;
     cost->before_last = cost->total;
     group->can_start_be_empty &= group->can_last_be_empty;
     group->can_last_be_empty = is_anchor;
@@ -73,7 +83,7 @@ pattern_cost_add(struct pattern_cost *cost, char c)
     if (c == '(')
         open_group(cost, group + 1);
     if (c == '(' || is_anchor)
-        cost->total.operators++;
+        cost->total.operators += !is_free;
     else
         cost->total.characters++;
 }

@@ -6,6 +6,10 @@
  * square of the operators. Its time doubles with each part that can match the empty string in two
  * ways, such as (a?)* or (a?|b?). And each anchor copies the operators that can follow it.
  *
+ * Only operators that can be reached from one another without a character raise each other's cost.
+ * The "tail" of an outermost alternative, after its first required character, is thus independent
+ * of all others. A short one is not counted, so that a list such as ^a$|^b.*|... can be long.
+ *
  * Thread: any. No function blocks.
  */
 #ifndef TEXT_PATTERN_COST_H
@@ -20,6 +24,7 @@ enum {
     PATTERN_OPERATORS_MAX = 2000,
     PATTERN_AMBIGUITIES_MAX = 10,
     PATTERN_ANCHORS_MAX = 6,
+    PATTERN_FREE_OPERATORS = 10, /* in the tail of each outermost alternative */
 };
 
 /* Those that may be open at once: also the whole pattern, and the one that exceeds the limit. */
@@ -47,6 +52,8 @@ struct pattern_group {
 struct pattern_cost {
     struct pattern_counts total, before_last; /* with and without the last element */
     struct pattern_group *group;              /* the innermost one */
+    const struct pattern_group *outermost;
+    int64_t operators_before_tail; /* of the current outermost alternative, if it has a tail */
 };
 
 /** Begins a pattern. `groups` has room for PATTERN_GROUPS_MAX items. */

@@ -96,6 +96,10 @@ COSTLY_PATTERNS = {
     "^a{0,4000}": "2,000 operators",
     "^a{99999999999999999999}": "2,000 operators",
     "^" + "a|" * 9000 + "a": "2,000 operators",
+    "|".join(["^a$"] * 2100): "2,000 operators",
+    "|".join(["^a?b?c?d?e"] * 1000): "2,000 operators",
+    "|".join(["^a" + "b?" * 1000] * 20): "2,000 operators",
+    "^(" + "|".join(["ab?c?d?e?"] * 1000) + ")*": "2,000 operators",
     "^" + "(" * 30000 + "a" + ")" * 30000: "2,000 operators",
     "^" + "(" * 25 + "a" + ")+" * 25: "2,000 operators",
     "^(" + "a" * 30000 + "){500}": "100,000 characters",
@@ -130,9 +134,11 @@ def test_cost_of_patterns(bus):
     for pattern, reason in COSTLY_PATTERNS.items():
         harness.expect_failure(consume(pattern), 2, "invalid topic pattern", reason)
 
-    names = "|".join(f"^cost{number}$" for number in range(500))
+    names = "|".join(f"^cost{number}$" for number in range(1990))
+    families = "|".join(rf"^cost{number}(\..*)?$" for number in range(1990))
     prefixes = "|".join(f"^cost{number}(.*)?" for number in range(450, 500))
-    for pattern in names, prefixes, r"^cos[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$":
+    others = r"^cos[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$"
+    for pattern in names, families, prefixes, *others:
         done = consume(pattern)
         assert (done.returncode, done.stdout.count("\n")) == (0, 1), done
 
