@@ -184,3 +184,13 @@ def send_after_remote_binding(exchange, queue):
         bind(exchange, queue)
         with mock.patch.object(bus, "_bindings", lagging):
             connection.Producer().publish("", "key", exchange=exchange, headers={"task": echo.name})
+
+
+def store_control_queue(worker):
+    """Creates and binds the durable control queue that 0.5.0 has left for a worker."""
+    queue = app.control.mailbox.get_queue(worker)
+    with app.connection_for_write() as connection:
+        channel = connection.default_channel
+        connection.transport.bus.declare_durable(queue.name)
+        queue.exchange(channel).declare()
+        channel.queue_bind(queue.name, queue.exchange.name)
