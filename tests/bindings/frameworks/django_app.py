@@ -81,6 +81,18 @@ def enqueue_together(*names):
             echo.enqueue(name)
 
 
+def enqueue_with_failing_receiver(*names):
+    def receive(**_):
+        raise ConnectionError("no metrics")
+
+    signal = importlib.import_module(f"{API}.signals").task_enqueued
+    signal.connect(receive)
+    try:
+        enqueue_together(*names)
+    finally:
+        signal.disconnect(receive)
+
+
 def enqueue_in_transaction(name, database, rolls_back):
     with transaction.atomic(database):
         with transaction.atomic():

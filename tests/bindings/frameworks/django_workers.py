@@ -104,6 +104,12 @@ def test_failed_send(site):
     assert "y" * 200000 not in site.journal()
 
 
+def test_failing_receiver(site):
+    """With {site}, a receiver of task_enqueued that raises after the commit drops no task."""
+    site.send("enqueue_with_failing_receiver('announced first', 'announced second')")
+    site.wait_for("announced first", "announced second")
+
+
 def test_database_restart(site):
     """With {site}, a worker replaces a broken connection to the database."""
     for _ in range(3):
