@@ -618,3 +618,21 @@ class BrokerCallTest(ViaBrokerTest):
                 with self.requester() as requester:
                     for _ in range(count):
                         requester.request(b"a", timeout=TIMEOUT)
+
+
+class CompressionTest(BusTest):
+    settings = {"socket.request.max.bytes": 100000}
+
+    def test_a_direct_writer_knows_the_limit_before_its_first_large_record(self):
+        """A request at that record would block the event loop while busd hangs."""
+        with self.producer({"compression.type": "lz4", "direct": "require"}) as producer:
+            producer.send(self.topic, b"small", partition=0)
+            with self.bus.paused():
+                producer.send(self.topic, bytes(90000), partition=0)
+                with self.raises("MESSAGE_TOO_LARGE", "socket.request.max.bytes"):
+                    producer.send(self.topic, bytes(110000), partition=0)
+
+            self.bus.busctl("config", "set", "socket.request.max.bytes=200000")
+            producer.send(self.topic, bytes(190000), partition=0)
+            self.bus.busctl("config", "set", "socket.request.max.bytes=300000")
+            self.assertEqual(producer.send(self.topic, bytes(290000), partition=0).offset, 3)
