@@ -71,11 +71,13 @@ def uid_of(user):
 class Service:
     def __init__(self, bus):
         self.bus, self.name, self.processes = bus, f"service{next(numbers)}", []
+        self.server = SERVER
 
     def define(self, callers, more=""):
         """Applies the definition, and returns the topics that this has created."""
         path = self.bus.directory / f"{self.name}.conf"
-        path.write_text(f"[service {self.name}]\nservers=user:{SERVER}\ncallers={callers}\n{more}")
+        roles = f"servers=user:{self.server}\ncallers={callers}"
+        path.write_text(f"[service {self.name}]\n{roles}\n{more}")
         planned = self.bus.busctl("apply", "--dry-run", path).stdout
         assert self.bus.busctl("apply", path).stdout == planned
         created = re.findall(r"topic (\S+): created", planned)
@@ -111,7 +113,8 @@ class Service:
         return process.out().strip()
 
     def serve(self, code=SERVE, concurrency=2, config=None, host=None):
-        server = self.spawn(SERVER, f"CONCURRENCY, CONFIG = {concurrency}, {config}\n{code}", host)
+        code = f"CONCURRENCY, CONFIG = {concurrency}, {config}\n{code}"
+        server = self.spawn(self.server, code, host)
         server.wait_for_line("serving")
         return server
 
@@ -446,6 +449,23 @@ def test_existing_topic_is_closed(service):
     assert find_replies(service, KIOSK) == set()
 
 
+def test_recreated_service(service):
+    """A deletion closes the private topics. Their users get them back, also from another server."""
+    service.define(f"group:{WEB}")
+    server = service.serve()
+    for user in "root", WEB:
+        service.call(user)
+    server.kill()
+
+    service.bus.busctl("topic", "delete", service.name, f"{service.name}.replies")
+    service.server = KIOSK
+    service.define(f"group:{WEB}")
+    service.serve()
+    for user in "root", WEB:
+        assert service.call(user) == f"{user} .replies.{user}"
+    assert find_replies(service, SERVER) == set()
+
+
 def test_configured_topic(service):
     """A requester with the setting reply.topic gets no topic that it would not use."""
     service.define("*")
@@ -494,6 +514,26 @@ def test_first_call_beside_many_quiet_topics():
         size = shutil.disk_usage("/dev/shm").total // 8 >> 20
         bus.busctl("topic", "create", *(f"quiet{i}" for i in range(9)), "--memory", f"{size}m")
         assert service.call(WEB) == f"{WEB} .replies.{WEB}"
+
+
+def test_quiet_callers_leave_room():
+    """The nearly empty topics that busd has created for callers do not use up a user's share."""
+    with harness.Bus() as bus:
+        bus.start()
+        service = Service(bus)
+        total = shutil.disk_usage("/dev/shm").total
+        size = min(total // 8 >> 20, 1024)
+        service.define("*", f"memory.bytes = {size}m\nsegment.preallocate.bytes = 64k")
+        bus.busctl("acl", "add", "-y", "-k", "-t", "news", "-o", "all", WEB)
+        service.serve()
+
+        # Other topics leave a share that the topics of the callers would exceed, if they were full.
+        fillers = total * 9 // 10 // (size << 20) - 4
+        names = (f"filler{i}" for i in range(fillers))
+        bus.busctl("topic", "create", *names, "--memory", f"{size}m")
+        for user in "root", WEB, KIOSK:
+            service.call(user)
+        service.run(WEB, "shmbus.Publisher('news', storage='256k').publish('hello')")
 
 
 def test_no_room_for_a_topic():
