@@ -473,22 +473,32 @@ log_cache_fini(struct log_cache *cache)
 
 /* ---- metadata changes ------------------------------------------------------------------------ */
 
+static void
+configure_log(struct cached_log *log, const struct topic_image *topic)
+{
+    struct log_options options = options_of(log->cache, topic, log->partition);
+    log_configure(log->log, &options);
+    configure_flush_timer(log, topic);
+}
+
 void
 log_cache_configure(struct log_cache *cache, const struct topic_image *topic)
 {
+    if (topic) {
+        for (int32_t i = 0; i < topic->partition_count; i++) {
+            struct cached_log *log = log_cache_find(cache, topic->id.b, i);
+            if (log)
+                configure_log(log, topic);
+        }
+        return;
+    }
+
     for (struct cached_log *log = cache->oldest; log; log = log->newer) {
         struct uuid id;
         memcpy(id.b, log->topic_id, sizeof id.b);
-        if (topic && memcmp(topic->id.b, id.b, sizeof id.b) != 0)
-            continue;
-
-        const struct topic_image *owner = topic ? topic : image_find_topic_by_id(cache->image, &id);
-        if (!owner)
-            continue;
-
-        struct log_options options = options_of(cache, owner, log->partition);
-        log_configure(log->log, &options);
-        configure_flush_timer(log, owner);
+        const struct topic_image *owner = image_find_topic_by_id(cache->image, &id);
+        if (owner)
+            configure_log(log, owner);
     }
 }
 

@@ -348,6 +348,39 @@ test_hash(void)
     CU_ASSERT(__builtin_popcount(used) > BUCKETS / 2);
 }
 
+/** Creates a topic, and returns the options of its last log, which is then open. */
+static struct log_options *
+create_and_open(const char *name)
+{
+    struct cached_log *log;
+    api_fixture_create_topic(&f, name, 2, NULL);
+    const struct topic_image *topic = image_find_topic(&f.controller.image, name);
+    CU_ASSERT_EQUAL_FATAL(log_cache_get(&f.broker.cache, topic, 1, &log), 0);
+    return &log->log->options;
+}
+
+static void
+test_service_configures_its_logs(void)
+{
+    api_fixture_init(&f);
+    const struct log_options *requests = create_and_open("a");
+    const struct log_options *replies = create_and_open("b.replies");
+    const struct log_options *private_replies = create_and_open("b.replies.me");
+    struct log_options *other = create_and_open("other");
+    other->segment_jitter_ms = 123; /* lasts until the log is configured again */
+
+    CU_ASSERT_FALSE(requests->cleanup.expects_leases);
+    api_fixture_create_topic(&f, "a.replies", 1, NULL);
+    CU_ASSERT(requests->cleanup.expects_leases);
+
+    CU_ASSERT_FALSE(replies->cleanup.expects_leases || private_replies->cleanup.expects_leases);
+    api_fixture_create_topic(&f, "b", 1, NULL);
+    CU_ASSERT(replies->cleanup.expects_leases && private_replies->cleanup.expects_leases);
+
+    CU_ASSERT_EQUAL(other->segment_jitter_ms, 123);
+    api_fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"the choice of partitions does not select their buckets", test_hash},
     {"serves no log until a reboot is saved", test_reboot_needs_epoch},
@@ -361,6 +394,7 @@ static const struct unit_case cases[] = {
     {"reopens logs after a restart", test_survives_restart},
     {"honours a flush.ms shorter than flush.interval.ms", test_flush_ms},
     {"a full table of loss marks drops the oldest one", test_loss_marks_are_limited},
+    {"a new service configures its open logs, and no others", test_service_configures_its_logs},
     {NULL, NULL},
 };
 
