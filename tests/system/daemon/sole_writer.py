@@ -197,6 +197,28 @@ def test_truncation_kills_no_reader(bus):
     assert panel.run("receive(consumer, 'after')") == ["after"]
 
 
+def test_truncated_spare(bus):
+    """No offset is reused if busd starts with a truncated spare and an invalid batch."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR)
+    sensor.send("first", "second")
+    directory = bus.memory_partition_dir("t")
+    harness.until(lambda: any(path.stat().st_size for path in directory.glob("spare-*")), "a spare")
+    sensor.send("third")
+    bus.partitions("t")
+
+    bus.kill()
+    sensor.overwrite(b"second", b"broken")
+    sensor.overwrite(b"third", b"wrong")
+    sensor.kill()
+    for path in directory.glob("spare-*"):
+        os.truncate(path, 0)
+
+    bus.start()
+    bus.busctl("produce", "t", stdin="next\n")
+    assert bus.json("consume", "-e", "t")[-1]["offset"] == 3
+
+
 def test_enlarged_file(bus):
     """busd truncates a segment that its writer has enlarged, and keeps the records."""
     define(bus, topic(memory="256k"))

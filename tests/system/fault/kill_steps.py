@@ -4,13 +4,14 @@ and unlink.
 
 The fault shim kills busd at the n-th call, for n = 1, 2, 3, … until the operation completes in
 fewer calls. The operations are the first startup, a startup with existing data, topic creation
-and deletion, segment rolls under load, and the changes of a solo generation. After each crash,
-busd must restart without losing data."""
+and deletion, segment rolls under load, the changes of a solo generation, and the repair of a
+truncated segment. After each crash, busd must restart without losing data or reusing offsets."""
 
 import contextlib
 import itertools
 import os
 import pathlib
+import re
 import shutil
 import stat
 
@@ -22,6 +23,7 @@ CALLS = ("fdatasync", "fsync", "rename", "fallocate", "ftruncate", "unlink", "pw
 POINTS_MAX = 40
 ROLLS = 3
 SOLO_CALLS = ("rename", "fallocate", "ftruncate", "unlink", "pwrite")
+REPAIR_CALLS = ("fallocate", "ftruncate", "unlink@.log", "unlink@.ctl")
 
 
 def fault_points(call):
@@ -342,6 +344,74 @@ def change_solo_generation(call, change):
     return crashes
 
 
+def fill_for_truncation(bus, env, segment):
+    """Creates the topic t. Returns the path of its solo segment, or of its active or closed
+    segment on disk, and the end of the log."""
+    bus.start()
+    is_solo = segment == "solo"
+    writers = f"access.write=self,user:{harness.NOBODY}"
+    bus.busctl("topic", "create", "t", "-c", writers, *(("--memory", "4m") if is_solo else ()))
+
+    # The checkpoint must not confirm the base offset of the sole writer's segment. The restart
+    # ends the pause that root's record has begun.
+    bus.busctl("produce", "t", stdin="root\n")
+    bus.kill()
+    bus.start(env=env)
+
+    size = 400000 if segment == "closed" else 100
+    preexec = harness.drop_root if is_solo else None
+    writer = bus.worker("produce", "t", 1, 5, f"worker.size={size}", "acks=1", preexec=preexec)
+    assert writer.wait() == 0 and writer.count("ack") == 5, writer.tail()
+
+    directory = bus.memory_partition_dir("t") if is_solo else bus.partition_dir("t")
+    path = directory / f"{int(is_solo):020}.log"
+    assert bool(path.stat().st_mode & stat.S_ISVTX) == is_solo
+    return path, 6
+
+
+def try_repair(bus):
+    """Reads the topic t until busd has repaired its log. Returns false if busd died before that."""
+    reader = bus.worker("consume", "t", 9, 0, "auto.offset.reset=earliest", "direct=never")
+
+    # If busd finds an invalid batch before it has noticed the file's size, it drops a solo segment.
+    repaired = "t-0: (recovered to|its sole writer has stored an invalid batch)"
+    harness.until(
+        lambda: not bus.busd.alive() or re.search(repaired, bus.busd.err()),
+        "the repair, or busd to die",
+        detail=bus.busd.tail,
+    )
+    reader.kill()
+    return try_busctl(bus, "topic", "describe", "t") is not None  # waits for the remaining steps
+
+
+def repair_truncation(call, segment, is_running):
+    """A segment is emptied, and busd repairs the log, at once or when it starts."""
+    crashes = 0
+    settings = {**harness.SMALL_SEGMENTS, "flush.interval.ms": 3600000}  # the checkpoint must lag
+    with harness.Bus(settings=settings) as bus:
+        armed = bus.directory / "armed"
+        os.chmod(bus.directory, 0o755)
+        for fault, report in fault_points(call):
+            env = bus.environment(fault=fault, when=armed)
+            path, end = fill_for_truncation(bus, env, segment)
+            if not is_running:
+                bus.kill()
+            armed.touch()
+            os.truncate(path, 0)
+            crashed = not ((is_running or start_with_fault(bus, fault)) and try_repair(bus))
+            armed.unlink()
+            report(crashed)
+            crashes += crashed
+
+            bus.kill()
+            bus.start()
+            bus.busctl("produce", "t", stdin="next\n")
+            assert bus.json("consume", "-e", "t")[-1]["offset"] == end, fault
+            bus.kill()
+            remove_data(bus)
+    return crashes
+
+
 def every_call(what, *arguments, calls=CALLS):
     """Runs the case for each call. Checks that busd crashed, since the case would otherwise pass
     trivially."""
@@ -390,3 +460,16 @@ def test_recycling():
 def test_solo_generation(change):
     """busd is killed at each step of the {change} of a solo generation."""
     every_call(change_solo_generation, change, calls=SOLO_CALLS)
+
+
+@pytest.mark.root
+@pytest.mark.parametrize("segment", ("solo", "active", "closed"))
+def test_truncated_segment(segment):
+    """busd is killed at each step of the repair of a truncated {segment} segment."""
+    every_call(repair_truncation, segment, True, calls=REPAIR_CALLS)
+
+
+@pytest.mark.root
+def test_segment_truncated_before_startup():
+    """busd is killed at each step of a startup that finds a truncated solo segment."""
+    every_call(repair_truncation, "solo", False, calls=("unlink@.log", "unlink@.ctl"))
