@@ -76,8 +76,7 @@ class Service:
     def define(self, callers, more=""):
         """Applies the definition, and returns the topics that this has created."""
         path = self.bus.directory / f"{self.name}.conf"
-        roles = f"servers=user:{self.server}\ncallers={callers}"
-        path.write_text(f"[service {self.name}]\n{roles}\n{more}")
+        path.write_text(f"[service {self.name}]\nservers=user:{SERVER}\ncallers={callers}\n{more}")
         planned = self.bus.busctl("apply", "--dry-run", path).stdout
         assert self.bus.busctl("apply", path).stdout == planned
         created = re.findall(r"topic (\S+): created", planned)
@@ -450,7 +449,7 @@ def test_existing_topic_is_closed(service):
 
 
 def test_recreated_service(service):
-    """A deletion closes the private topics. Their users get them back, also from another server."""
+    """A deletion closes the private topics. Their users get new ones, also from another server."""
     service.define(f"group:{WEB}")
     server = service.serve()
     for user in "root", WEB:
@@ -459,7 +458,10 @@ def test_recreated_service(service):
 
     service.bus.busctl("topic", "delete", service.name, f"{service.name}.replies")
     service.server = KIOSK
-    service.define(f"group:{WEB}")
+    path = service.bus.directory / f"{service.name}.conf"
+    path.write_text(path.read_text().replace(SERVER, KIOSK))
+    assert "deleted" not in service.bus.busctl("apply", "--dry-run", path).stdout
+    assert service.bus.busctl("apply", path).stdout.count("deleted service") == 2
     service.serve()
     for user in "root", WEB:
         assert service.call(user) == f"{user} .replies.{user}"
