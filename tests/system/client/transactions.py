@@ -331,6 +331,7 @@ def test_lost_input(bus):
 
 
 @pytest.mark.root
+@pytest.mark.direct
 def test_zeros_after_sole_writer(bus):
     """A consumer that has copied a sole writer's record reports a later one that became zeros."""
     writers = f"access.write=self,user:{harness.NOBODY}"
