@@ -53,8 +53,9 @@ class Senders(threading.local):
         """Returns the sender of the running task, or else that of the thread."""
         # Importing asyncio would take longer than the rest of this package. Unlike the public
         # functions, _get_running_loop() raises no exception, which would double the cost of a send.
-        asyncio = sys.modules.get("asyncio.events")
-        loop = asyncio and asyncio._get_running_loop()
+        # The function is missing while another thread is still importing its module.
+        get_loop = getattr(sys.modules.get("asyncio.events"), "_get_running_loop", None)
+        loop = get_loop and get_loop()
         task = loop and sys.modules["asyncio"].current_task(loop)
         if task is None:
             return self.thread

@@ -7,6 +7,7 @@ import pickle
 import re
 import sys
 import threading
+import types
 from unittest import mock
 
 from support import TIMEOUT, BusTest, harness, in_thread, shmbus
@@ -275,6 +276,15 @@ class ProducerTest(BusTest):
 
         self.assertLessEqual(set(existing), set(producer._native.topics()))
         self.assertLessEqual(len(producer._native.topics()), len(existing) + 2)
+
+    def test_sending_while_another_thread_imports_asyncio(self):
+        """A module is in sys.modules before its code has run."""
+        producer = self.producer()
+        with mock.patch.dict(sys.modules, {"asyncio.events": types.ModuleType("asyncio.events")}):
+            producer.produce(self.topic, b"a", partition=0)
+            producer.produce(self.topic, b"b", partition=0)
+            producer.flush(TIMEOUT)
+        self.assertEqual(self.values(), [b"a", b"b"])
 
     def test_threads_send_while_another_closes(self):
         producer, offsets = self.producer(), []
