@@ -36,7 +36,10 @@ check_section(const struct section *section)
 
     struct bus_setting lists[ACCESS_LISTS];
     size_t count = rc == 0 ? definition_get_access(&definition, false, lists) : 0;
-    MUST(rc < 0 || definition.kind != KIND_SERVICE || count == ACCESS_LISTS);
+
+    /* A service is never created open. A section with a mistake can only revoke rights. */
+    bool may_create = rc == 0 && definition.mistake_count == 0;
+    MUST(!may_create || definition.kind != KIND_SERVICE || count == ACCESS_LISTS);
     for (size_t i = 0; i < count; i++) {
         check_canonical(lists[i].name, lists[i].value);
         MUST(strstr(lists[i].value, "self"));
