@@ -3,6 +3,7 @@
 docs/design/direct-writes.md. unasked_writer.py tests that it is not worse off for that."""
 
 import os
+import struct
 
 import harness
 import programs
@@ -179,6 +180,26 @@ def test_overwritten_control_page(bus):
     bus.busd.wait_for_line("is corrupt")
     Program(bus, SENSOR).send("after")
     assert Program(bus, PANEL).read("after")[-1] == "after"
+
+
+def test_forged_end_of_log(bus):
+    """A page that claims the last offsets while busd is down does not use up those of the topic."""
+    define(bus, topic())
+    sensor = Program(bus, SENSOR)
+    sensor.send("before")
+    [page] = sensor.files(".ctl")
+    bus.kill()
+
+    state_at, fenced, base_offset_at = 64, 2, 520  # see libbus/shm/control.h
+    with open(page, "r+b") as file:
+        os.pwrite(file.fileno(), struct.pack("I", fenced), state_at)
+        os.pwrite(file.fileno(), struct.pack("q", 2**63 - 2**32), base_offset_at)
+    sensor.kill()
+
+    bus.start()
+    assert bus.partitions("t")[0]["end_offset"] == 1
+    Program(bus, SENSOR).send("after")
+    assert Program(bus, PANEL).read("after") == ["before", "after"]
 
 
 def test_truncation_kills_no_reader(bus):
