@@ -456,12 +456,16 @@ def test_recreated_service(service):
         service.call(user)
     server.kill()
 
+    own = f"{service.name}.replies.no-such-user"
+    service.bus.busctl("topic", "create", own, "--memory", "1m", "-c", "access.read=self")
     service.bus.busctl("topic", "delete", service.name, f"{service.name}.replies")
     service.server = KIOSK
     path = service.bus.directory / f"{service.name}.conf"
     path.write_text(path.read_text().replace(SERVER, KIOSK))
-    assert "deleted" not in service.bus.busctl("apply", "--dry-run", path).stdout
-    assert service.bus.busctl("apply", path).stdout.count("deleted service") == 2
+    for options in ["--dry-run"], []:
+        assert service.bus.busctl("apply", *options, path).stdout.count(": deleted") == 2
+    service.bus.busctl("topic", "delete", own)  # an operator's topic has stayed
+
     service.serve()
     for user in "root", WEB:
         assert service.call(user) == f"{user} .replies.{user}"
