@@ -8,7 +8,7 @@ from unittest import mock
 import journal
 import shmbus
 from celery import Celery, chord
-from celery.exceptions import Reject
+from celery.exceptions import Ignore, Reject
 from kombu import Exchange, Queue
 from kombu.asynchronous import Hub
 from kombu.common import Broadcast
@@ -59,7 +59,9 @@ def total(numbers):
 @app.task(bind=True)
 def retry_once(self):
     if not self.request.retries:
-        raise self.retry(countdown=0.1)
+        # Celery's file backend has no lock, so storing the state RETRY could overwrite the result.
+        self.retry(countdown=0.1, throw=False)
+        raise Ignore
     return self.request.retries
 
 
