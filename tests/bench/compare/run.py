@@ -378,7 +378,8 @@ def measure(build, cases, rounds, seconds):
 
 
 def version_of(*command):
-    return re.search(r"\d+(\.\d+){0,2}", output(*command))[0]
+    """Returns the first number that is not a year, since kcat prints its copyright first."""
+    return re.search(r"(?<!\d)\d{1,3}(\.\d+){0,2}(?!\d)", output(*command))[0]
 
 
 def or_unknown(function, *arguments):
