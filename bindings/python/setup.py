@@ -31,7 +31,7 @@ setup(
             "shmbus._native",
             sources=sorted(glob.glob("src/*.c")),
             depends=sorted(glob.glob("src/*.h")),
-            extra_compile_args=["-std=c11", "-fvisibility=hidden", *pkg_config("--cflags")],
+            extra_compile_args=["-std=c2x", "-fvisibility=hidden", *pkg_config("--cflags")],
             library_dirs=library_dirs,
             runtime_library_dirs=library_dirs,
             libraries=["bus"],

@@ -80,6 +80,15 @@ def test_earlier_standard(tools):
     tools.run(*command, *includes, source)
 
 
+@pytest.mark.needs("libgtest-dev", found=has_gtest())
+@toolchain.UNSANITIZED
+def test_latest_standard(tools):
+    """The suite, which uses all of the binding, also compiles as C++23 without a warning."""
+    includes = f"-I{harness.SOURCE}/libbus", f"-I{BINDING}/include"
+    flags = "-std=c++2b", "-fsyntax-only", *toolchain.WARNINGS
+    assert tools.run(*toolchain.CXX, *flags, *includes, BINDING / "tests/binding_test.cpp") == ""
+
+
 @toolchain.UNSANITIZED
 def test_readme(tools):
     """The programs in the README work.
