@@ -30,6 +30,9 @@ AS_IF([test -z "$BASH"], [AC_MSG_ERROR([bash is missing: apt-get install bash])]
 AC_PROG_MKDIR_P
 AC_CHECK_TOOL([OBJCOPY], [objcopy])
 AS_IF([test -z "$OBJCOPY"], [AC_MSG_ERROR([objcopy is missing: apt-get install binutils])])
+# Not every linker writes RUNPATH by default. Without it, LD_LIBRARY_PATH cannot select the libbus of
+# the build directory, so libtool links each program again at its first run, under another name.
+LDFLAGS="-Wl,--enable-new-dtags $LDFLAGS"
 LT_INIT([disable-static pic-only])
 AM_PATH_PYTHON([3.9], [], [AC_MSG_ERROR([Python 3.9 or newer is needed to build: apt-get install python3])])
 PKG_PROG_PKG_CONFIG([0.29])
