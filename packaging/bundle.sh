@@ -8,6 +8,9 @@ set -euo pipefail
 shopt -s inherit_errexit
 umask 022
 glibc_version=2.35 # that of Ubuntu 22.04
+# The bundle names the source package of all that it contains. The default compiler may be a newer
+# one, whose runtime has no package, so the C++ runtime comes from this one.
+debian_cxx=/usr/bin/g++
 top=$(cd "$(dirname "$0")/.." && pwd)
 bundle=$(realpath -m "${1:?usage: bundle.sh DIRECTORY}")
 # Not lib itself, where these libraries would replace those of the system for other programs.
@@ -93,20 +96,24 @@ add_license() {
 # Debian's libstdc++ needs glibc 2.36, and could replace the one of a C++ program that uses libbus.
 # Only Snappy uses it, so Snappy is linked again, with a hidden copy of the parts that it calls.
 link_snappy() {
-    c++ -shared -static-libstdc++ -static-libgcc -s -o "$private/libsnappy.so.1" \
+    local archive
+    "$debian_cxx" -shared -static-libstdc++ -static-libgcc -s -o "$private/libsnappy.so.1" \
         -Wl,-soname,libsnappy.so.1,-Bsymbolic,--gc-sections,--exclude-libs,libstdc++.a \
         -Wl,-z,relro,-z,now -Wl,--whole-archive,-l:libsnappy.a,--no-whole-archive
+    for archive in libstdc++.a libgcc.a; do
+        add_license "$(package_of "$("$debian_cxx" -print-file-name="$archive")")"
+    done
 }
 
 add_libraries() {
     local libraries name path package
     libraries=$(ldd "${programs[@]}" | awk '/=>/ { print $1, $3 }' | sort -u)
     while read -r name path; do
+        [[ $name != lib@(stdc++|gcc_s).* ]] || continue # inside libsnappy
         package=$(package_of "$path")
         case $name:$package in
         *:libc6:*) continue ;;
         libsnappy.*) link_snappy ;;
-        libstdc++.* | libgcc_s.*) ;; # inside libsnappy
         *) cp "$path" "$private/$name" ;;
         esac
         add_license "$package"
