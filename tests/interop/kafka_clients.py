@@ -29,14 +29,8 @@ TEXT_HEADERS = ("node-rdkafka",)
 NO_EMPTY_VALUES = ("node-rdkafka",)
 # These report a null header value as empty.
 NULL_HEADERS_AS_EMPTY = ("node-rdkafka",)
-# kafka-python's Fetch version predates zstd, so Kafka rejects it too. platformatic needs zstd
-# support in Node.js.
-NO_ZSTD_READERS = ("kafka-python", "platformatic")
-NO_ZSTD_WRITERS = ("platformatic",)
-# platformatic reads only raw snappy blocks. The writers below use the framing of Kafka's Java
-# client.
-NO_FRAMED_SNAPPY_READERS = ("platformatic",)
-FRAMED_SNAPPY_WRITERS = ("kafka-python", "libbus")
+# kafka-python's Fetch version predates zstd, so Kafka rejects it too.
+NO_ZSTD_READERS = ("kafka-python",)
 # The other clients wrap librdkafka, as kcat does.
 NATIVE_CLIENTS = ("kafka-python", "kafkajs", "platformatic")
 CAN_DELETE_RECORDS = ("kafkajs", "platformatic")  # the others have no DeleteRecords
@@ -202,8 +196,6 @@ def check_read_by_all(broker, topic, expected, codecs):
     for client in available():
         if "zstd" in codecs and client in NO_ZSTD_READERS:
             continue
-        if topic.startswith(FRAMED_SNAPPY_WRITERS) and client in NO_FRAMED_SNAPPY_READERS:
-            continue
         actual = broker.do(
             client, "consume", topic=topic, partitions=list(range(PARTITIONS)), count=len(expected)
         )
@@ -212,8 +204,7 @@ def check_read_by_all(broker, topic, expected, codecs):
 
 @pytest.mark.parametrize(
     "client, names",
-    [(client, COMMON_CODECS) for client in CLIENTS]
-    + [(client, "zstd") for client in CLIENTS if client not in NO_ZSTD_WRITERS],
+    [(client, names) for names in (COMMON_CODECS, "zstd") for client in CLIENTS],
 )
 def test_producer(broker, client, names):
     """{client}: every client reads its batches ({names})."""
@@ -464,9 +455,8 @@ def test_group_admin(broker, client):
     bus.busctl("produce", topic, stdin="a\nb\nc\n")
     member = broker.local_member(group, [topic])
     harness.until(lambda: len(member.lines()) == 3, "three records", detail=member.tail)
-    if client != "platformatic":  # it misparses an assignment without user data
-        results = run_steps(broker, client, ["group", group, topic])["group"]
-        assert (results["state"].lower(), results["members"]) == ("stable", 1), results
+    results = run_steps(broker, client, ["group", group, topic])["group"]
+    assert (results["state"].lower(), results["members"]) == ("stable", 1), results
     assert member.stop() == 0, member.tail()
     results = run_steps(broker, client, ["groups"], ["group", group, topic])
     assert group in results["groups"], results
@@ -670,7 +660,7 @@ def test_group_with_libbus(broker):
     check_group(broker, ["libbus", "libbus", first_available(CLIENTS)])
 
 
-@each_client(but="platformatic")  # it fails in this case with any broker
+@each_client()  # it fails in this case with any broker
 def test_offset_before_log_start(broker, client):
     """{client}: a committed offset before the log start.
 

@@ -13,9 +13,7 @@ import kafka_bus
 from wire_client import connection, txn
 from wire_client.fixture import expect_equal
 
-# platformatic skips only one aborted transaction for each producer in a Fetch response.
-READERS = ("confluent", "current-librdkafka", "kafkajs", "node-rdkafka")
-WRITERS = (*READERS, "platformatic")
+CLIENTS = ("confluent", "current-librdkafka", "kafkajs", "node-rdkafka", "platformatic")
 TOPIC, PARTITIONS = "t", (0, 1)
 COMMITS = (True, False, False, True, False, True)
 
@@ -47,7 +45,7 @@ def broker():
         yield shared
 
 
-@pytest.mark.parametrize("client", WRITERS)
+@pytest.mark.parametrize("client", CLIENTS)
 def test_writes(broker, client):
     """{client} commits and aborts.
 
@@ -77,7 +75,7 @@ def test_kcat(broker):
         expect_equal(sorted(output.splitlines()), committed(broker))
 
 
-@pytest.mark.parametrize("client", READERS)
+@pytest.mark.parametrize("client", CLIENTS)
 def test_reads(broker, client):
     """{client} reads only committed records."""
     jobs.require(client)

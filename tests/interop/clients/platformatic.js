@@ -217,7 +217,7 @@ async function step(admin, name, ...args) {
     case 'group': {
       const result = (await admin.describeGroups({ groups: [args[0]] })).get(args[0]);
       const [{ topics }] = await admin.listConsumerGroupOffsets({ groups: [args[0]] });
-      const { partitions } = topics.find((one) => one.name === args[1]);
+      const partitions = topics.find((one) => one.name === args[1])?.partitions ?? [];
       const committed = partitions.map((one) => [one.partitionIndex, Number(one.committedOffset)]);
       return {
         state: result.state,
