@@ -33,7 +33,7 @@ def is_installed(client):
         "kafka-python": "import kafka, lz4, snappy, zstandard",
         "kafkajs": "require('kafkajs'); require('lz4js')",
         "node-rdkafka": "require('node-rdkafka')",
-        "platformatic": "require('@platformatic/kafka')",
+        "platformatic": "require('@platformatic/kafka'); require('zlib').zstdCompressSync('')",
     }[client]
     command = [interpreter, "-e" if interpreter == "node" else "-c", probe]
     env = {**os.environ, "NODE_PATH": str(MODULES)}
@@ -46,7 +46,10 @@ def is_installed(client):
 def require(client):
     """Skips the running case if the client is not installed."""
     if not is_installed(client):
-        hint = "install micromamba and run" if client == "current-librdkafka" else "run"
+        hint = {
+            "current-librdkafka": "install micromamba and run",
+            "platformatic": "install Node.js 26 and run",
+        }.get(client, "run")
         pytest.skip(f"{client} is not installed; {hint} ./quickstart check all to install it")
 
 
