@@ -135,7 +135,7 @@ def test_topic_delete():
     bus.busctl("topic", "delete", "goes")
     names = [row["topic"] for row in bus.json("topic", "list")]
     assert "goes" not in names and "stays" in names, names
-    assert not bus.partition_dir("goes").exists()
+    harness.until(lambda: not bus.partition_dir("goes").exists(), "the deletion of the files")
     create("goes")
     assert consumed("goes") == [], "a recreated topic must be empty"
     done = bus.busctl("topic", "delete", "--yes", "goes", "unknown", "stays", check=False)
