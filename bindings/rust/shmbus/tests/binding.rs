@@ -304,7 +304,9 @@ fn close_delivers_what_its_callbacks_send() -> Result<()> {
 fn failed_deliveries_are_reported() -> Result<()> {
     let f = Fixture::new("failed")?;
     let (report, reports) = mpsc::channel();
-    let config = Config::new().set("linger.ms", 60000).set("direct", "never");
+
+    // The tests share a process, in which a lost record with acks=all fails the commits of all.
+    let config = Config::new().set("acks", 1).set("linger.ms", 60000).set("direct", "never");
     let on_delivery = move |_, outcome| report.send(outcome).unwrap();
     let producer = Producer::with_delivery_callback(&f.bus, &config, on_delivery)?;
     let topic = producer.topic(f.name)?; // dropping it sends the batch
