@@ -57,22 +57,35 @@ setting_file_split(char *text, const char *separators, char **value)
     return trim(name);
 }
 
+static int
+reject_control(char c)
+{
+    return err_set(BUS_ERR_INVALID_CONFIG,
+        "unexpected control character 0x%02x: save the file as UTF-8, with LF or CRLF at the end "
+        "of each line",
+        c);
+}
+
 /**
- * A NUL would hide the remainder of a value, and an escape would reach the terminal in an error
- * message. In a file whose lines end with CR alone, the first comment would hide all settings.
+ * Rejects what could hide settings, even in a comment. A NUL would hide the remainder of its line.
+ * In a file whose lines end with CR alone, the first comment would hide all that follows.
  */
 static int
-check_controls(const char *text, const char *end)
+check_line_end(const char *text, const char *end)
 {
-    for (const char *at = text; at < end; at++) {
-        if (*at == '\0')
-            return encoding_check(at, 1);
+    const char *at = text + strcspn(text, "\r");
+    if (at == end)
+        return 0;
+    return *at == '\0' ? encoding_check(at, 1) : reject_control(*at);
+}
+
+/** An escape would invisibly change a value, or reach the terminal in an error message. */
+static int
+check_controls(const char *text)
+{
+    for (const char *at = text; *at; at++)
         if ((unsigned char)*at < ' ' && *at != '\t')
-            return err_set(BUS_ERR_INVALID_CONFIG,
-                "unexpected control character 0x%02x: save the file as UTF-8, with LF or CRLF at "
-                "the end of each line",
-                *at);
-    }
+            return reject_control(*at);
     return 0;
 }
 
@@ -111,14 +124,14 @@ parse_line(char *text, char *end, setting_file_span *span, struct setting_line *
 
     while (end > text && isspace((unsigned char)end[-1]))
         end--;
-    int rc = check_controls(text, end);
     *end = '\0';
+    int rc = check_line_end(text, end);
 
     const char *start = text + strspn(text, SETTING_FILE_BLANKS);
     if (rc < 0 || *start == '\0' || strchr("#;", *start))
         return rc;
 
-    /* A comment in an older encoding does no harm, so it need not stop a program. */
+    /* A comment in an older encoding, or with a control character, does no harm. */
     size_t length = span ? span(text) : strlen(text);
     rc = encoding_check(text, length);
     if (rc < 0)
@@ -128,7 +141,9 @@ parse_line(char *text, char *end, setting_file_span *span, struct setting_line *
         .is_indented = start > text, .may_hide_user = may_hide_user(text + length)};
     text[length] = '\0';
     line->text = trim(text);
-    rc = check_spaces(line->text);
+    rc = check_controls(line->text);
+    if (rc == 0)
+        rc = check_spaces(line->text);
     return rc < 0 ? rc : 1;
 }
 
