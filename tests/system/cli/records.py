@@ -163,6 +163,12 @@ def test_other_encodings():
     for options, data in (
         ("-k :", f"\ufeff{text}".encode("utf-16-le")),
         ("-k :", f"\ufeff{text}".encode("utf-16-be")),
+        ("-k :", f"\ufeff{text}".encode("utf-32-le")),
+        ("-k :", f"\ufeff{text}".encode("utf-32-be")),
+        ("-k ::", "\ufeffk::v\r\n".encode("utf-16-le")),
+        ("-k :", "\ufeff\r\nk:v\r\n".encode("utf-16-le")),
+        ("-k :", "\ufeff\u4e0a:v\r\n".encode("utf-16-le")),  # half of that key is a newline
+        ("-k :", "\ufeff\u4e3a:v\r\n".encode("utf-16-be")),  # half of that key is a colon
         ("-J", f"\ufeff{text}".encode("utf-16-le")),
         ("-J", text.encode("utf-16-le")),
         ("-J", text.encode("latin-1")),
@@ -180,6 +186,17 @@ def test_other_encodings():
     path.write_bytes(b"k:1\n\xff\xfe:2\n")
     bus.busctl("produce", "-k", ":", "encodings", path)
     assert contents("encodings")[-1]["key"] == encoded(b"\xff\xfe")
+
+
+def test_binary_first_key():
+    """With -k, a first key is stored even if it begins like the mark of UTF-16 or UTF-32."""
+    create("binary.keys")
+    path = bus.directory / "binary.keys"
+    keys = [b"\xff\xfek", b"\xff\xfe", b"\xfe\xff" + bytes(6), b"\xff\xfe\0\0", b"\0\0\xfe\xff"]
+    for key in keys:
+        path.write_bytes(key + b":v\0\n")
+        bus.busctl("produce", "-k", ":", "binary.keys", path)
+    assert [row["key"] for row in contents("binary.keys")] == [encoded(key) for key in keys]
 
 
 @pytest.mark.unsanitized("a sanitizer needs more memory than the limit")

@@ -130,6 +130,26 @@ make_job(const struct produce *produce, struct run *run, struct bus_message *mes
 }
 
 /**
+ * Returns true if a record that begins like the mark of UTF-16 or UTF-32 has a binary key instead.
+ * Its delimiter is then a plain byte. In those encodings, it would be padded with a NUL.
+ */
+static bool
+has_binary_key(const struct produce *produce, const char *record, size_t size)
+{
+    const char *delimiter = produce->key_delimiter;
+    if (!delimiter || !memmem(record, size, delimiter, produce->key_delimiter_size))
+        return false;
+
+    bool is_little_endian = record[0] == '\xff';
+    char code_unit[2] = {0};
+    code_unit[is_little_endian ? 0 : 1] = delimiter[0];
+    for (size_t at = 0; at + sizeof code_unit <= size; at += sizeof code_unit)
+        if (memcmp(record + at, code_unit, sizeof code_unit) == 0)
+            return false;
+    return true;
+}
+
+/**
  * Removes what Windows and spreadsheets add to a text: the byte-order mark at its start, and the CR
  * before each newline. Returns 0, PRODUCE_SKIP if only a mark is left, or INVALID_FORMAT.
  */
@@ -140,7 +160,7 @@ trim_text(const struct produce *produce, const struct run *run, const char **rec
      * like UTF-16 has a binary key, and with -D, so may one that begins like UTF-8. */
     bool is_first = run->number == 1;
     int mark_size = is_first || !produce->has_separator ? encoding_skip_mark(*record, *size) : 0;
-    if (mark_size < 0 && is_first)
+    if (mark_size < 0 && is_first && !has_binary_key(produce, *record, *size))
         return mark_size;
     if (mark_size > 0) {
         *record += mark_size;
