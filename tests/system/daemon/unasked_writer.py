@@ -2,9 +2,12 @@
 """A sole writer, or one in a container, has not requested direct access. Neither it nor its readers
 may be worse off than via busd; see docs/design/direct-writes.md."""
 
+import re
+
 import harness
 import programs
 import pytest
+import web
 from programs import PANEL, SENSOR, Program, define, topic
 
 pytestmark = programs.NEEDS
@@ -14,7 +17,7 @@ KINDS = pytest.mark.parametrize("kind", ["sole", "trusted in a container"])
 
 @pytest.fixture
 def bus():
-    with harness.Bus() as own:
+    with harness.Bus(settings=web.LISTENER) as own:
         own.start()
         yield own
 
@@ -120,6 +123,56 @@ def test_busd_hangs(bus, kind, lack):
         writer.run("for _ in range(300): p.produce('t', bytes(20_000)); sum(range(50_000))")
     assert writer.run(count_sleeps) - before < 1500  # a wait for the append polls 3000 times
     assert writer.run("p.flush()") == 0
+
+
+def count_requests(bus, api):
+    pattern = rf'(?m)^shmbus_request_duration_seconds_count\S*api="{api}"\S* (\d+)'
+    return sum(map(int, re.findall(pattern, web.get(bus, "/metrics").text)))
+
+
+@KINDS
+def test_segment_is_late(bus, kind):
+    """While busd hangs, no send waits for a segment, gives up, and requests it again: {kind}."""
+    writer = start_writer(bus, kind)
+    writer.send("first")
+    directory = writer.files()[0].resolve().parent
+    harness.until(lambda: list(directory.glob("spare-*")), "the spare segment")
+
+    before = count_requests(bus, "OpenSegment")
+    with bus.paused():
+        writer.run("for n in range(13): p.produce('t', str(n).ljust(100_000))")
+        writer.run("p.flush(1.5)")
+    assert writer.run("p.flush()") == 0
+
+    assert count_requests(bus, "OpenSegment") - before <= 2  # that segment, and the next spare
+    assert Program(bus, PANEL).read("12") == ["first", *map(str, range(13))]
+
+
+def test_attach_is_late(bus):
+    """If busd hangs after it has fenced a sole writer, that stalls for only one attach."""
+    writer = start_writer(bus, "sole")
+    writer.send("first")
+    bus.busctl("produce", "t", stdin="root\n")
+
+    before = count_requests(bus, "AttachPartition")
+    with bus.paused():
+        assert writer.run("p.produce('t', 'last') or p.flush(1.5)") == 1
+    assert writer.run("p.flush()") == 0
+
+    assert count_requests(bus, "AttachPartition") - before == 1
+    assert Program(bus, PANEL).read("last") == ["first", "root", "last"]
+
+
+def test_attempts_leave_room(bus):
+    """A writer that keeps trying to attach to a busd that hangs lets a flush time out."""
+    define(bus, topic())
+    writer = Program(bus, SENSOR, settings={"direct": "require"})
+    writer.send("first")
+    bus.busctl("produce", "t", stdin="root\n")
+
+    with bus.paused():
+        writer.run("p.produce('t', 'last')")
+        assert [writer.run("p.flush(0.2)") for _ in range(3)] == [1, 1, 1]
 
 
 def test_busd_is_down(bus):
