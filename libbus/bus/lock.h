@@ -81,9 +81,9 @@ int64_t bus_lock_token(const struct bus_lock *lock);
  * forked child, the call only clears the pointer.
  *
  * The call first waits until the earlier records of this process with acks=all are safe, so that
- * the next holder finds them; see bus_producer_open() and bus_producer_on_delivery(). It fails with
- * TIMED_OUT if they are not safe in time, and with OUTPUT_LOST if some have failed while the lock
- * was held. The lock is given up in any case.
+ * the next holder finds them; see bus_producer_open(). It fails with TIMED_OUT if they are not safe
+ * in time, and with OUTPUT_LOST if some have failed while the lock was held. The lock is given up
+ * in any case.
  *
  * Returns 0, or fails in those ways, or with FENCED_MEMBER_EPOCH if the lock was lost; bus_error()
  * then says why. Thread: owner, and no other call may be in progress. Blocks: up to `timeout_ms` or
