@@ -5,6 +5,7 @@
 #ifndef TEXT_ENCODING_H
 #define TEXT_ENCODING_H
 
+#include <stdbool.h>
 #include <stddef.h>
 
 /** The length of the longest byte-order mark. No mark contains a line feed. */
@@ -16,6 +17,13 @@ enum { ENCODING_MARK_BYTES_MAX = 4 };
  * otherwise 0, or INVALID_FORMAT for a mark of UTF-16 or UTF-32. Thread: any.
  */
 int encoding_skip_mark(const void *bytes, size_t size);
+
+/**
+ * Separates text from binary data that happens to begin with a mark of UTF-16 or UTF-32. Returns
+ * true if the bytes, read in the encoding of that mark, have the ASCII character `c` and no NUL.
+ * Thread: any.
+ */
+bool encoding_is_wide_text_with(const void *bytes, size_t size, char c);
 
 /**
  * Returns 0 if the bytes are UTF-8 without a NUL, and otherwise INVALID_FORMAT. This also finds

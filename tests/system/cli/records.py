@@ -169,6 +169,8 @@ def test_other_encodings():
         ("-k :", "\ufeff\r\nk:v\r\n".encode("utf-16-le")),
         ("-k :", "\ufeff\u4e0a:v\r\n".encode("utf-16-le")),  # half of that key is a newline
         ("-k :", "\ufeff\u4e3a:v\r\n".encode("utf-16-be")),  # half of that key is a colon
+        ("-k :", "\ufeff\u043a\r\nk:v\r\n".encode("utf-16-le")),  # and so is half of that title
+        ("-k ,", "\ufeff\u672c\u4e0a,100\r\n".encode("utf-16-le")),
         ("-J", f"\ufeff{text}".encode("utf-16-le")),
         ("-J", text.encode("utf-16-le")),
         ("-J", text.encode("latin-1")),
@@ -192,11 +194,19 @@ def test_binary_first_key():
     """With -k, a first key is stored even if it begins like the mark of UTF-16 or UTF-32."""
     create("binary.keys")
     path = bus.directory / "binary.keys"
-    keys = [b"\xff\xfek", b"\xff\xfe", b"\xfe\xff" + bytes(6), b"\xff\xfe\0\0", b"\0\0\xfe\xff"]
-    for key in keys:
-        path.write_bytes(key + b":v\0\n")
+    records = [
+        (b"\xff\xfek", b"v"),
+        (b"\xff\xfe", b"v\0"),
+        (b"\xff\xfeab", bytes(4) + b"\1"),
+        (b"\xfe\xff" + bytes(6), b"v"),
+        (b"\xff\xfe\0\0", b"v"),
+        (b"\0\0\xfe\xff", b"v"),
+    ]
+    for key, value in records:
+        path.write_bytes(key + b":" + value + b"\n")
         bus.busctl("produce", "-k", ":", "binary.keys", path)
-    assert [row["key"] for row in contents("binary.keys")] == [encoded(key) for key in keys]
+
+    assert [row["key"] for row in contents("binary.keys")] == [encoded(key) for key, _ in records]
 
 
 @pytest.mark.unsanitized("a sanitizer needs more memory than the limit")

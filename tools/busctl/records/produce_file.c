@@ -129,24 +129,18 @@ make_job(const struct produce *produce, struct run *run, struct bus_message *mes
     return rc;
 }
 
-/**
- * Returns true if a record that begins like the mark of UTF-16 or UTF-32 has a binary key instead.
- * Its delimiter is then a plain byte. In those encodings, it would be padded with a NUL.
- */
+/** Returns true if a first record that begins like the mark of UTF-16 has a binary key instead. */
 static bool
-has_binary_key(const struct produce *produce, const char *record, size_t size)
+has_binary_key(
+    const struct produce *produce, const struct run *run, const char *record, size_t size)
 {
     const char *delimiter = produce->key_delimiter;
     if (!delimiter || !memmem(record, size, delimiter, produce->key_delimiter_size))
         return false;
 
-    bool is_little_endian = record[0] == '\xff';
-    char code_unit[2] = {0};
-    code_unit[is_little_endian ? 0 : 1] = delimiter[0];
-    for (size_t at = 0; at + sizeof code_unit <= size; at += sizeof code_unit)
-        if (memcmp(record + at, code_unit, sizeof code_unit) == 0)
-            return false;
-    return true;
+    /* In UTF-16, half of a character can look like the delimiter, or like the end of the record. So
+     * examine all that has been read. */
+    return !encoding_is_wide_text_with(run->input.buffer, run->input.used, delimiter[0]);
 }
 
 /**
@@ -160,7 +154,7 @@ trim_text(const struct produce *produce, const struct run *run, const char **rec
      * like UTF-16 has a binary key, and with -D, so may one that begins like UTF-8. */
     bool is_first = run->number == 1;
     int mark_size = is_first || !produce->has_separator ? encoding_skip_mark(*record, *size) : 0;
-    if (mark_size < 0 && is_first && !has_binary_key(produce, *record, *size))
+    if (mark_size < 0 && is_first && !has_binary_key(produce, run, *record, *size))
         return mark_size;
     if (mark_size > 0) {
         *record += mark_size;
