@@ -7,7 +7,8 @@
 #include "producer/partition_writer.h"
 
 /**
- * Tries once to append to the mapped log. Returns an enum append_status or a negative error.
+ * Tries once to append to the mapped log. Returns an enum append_status or a negative error. A
+ * writer that did not ask for direct access gets WOULD_BLOCK until busd has sent its segment.
  * `has_null_key` is true if a record has no key. Writer lock held, direct mode.
  */
 int writer_append(struct partition_writer *writer, const struct append_batch *batch,

@@ -148,6 +148,35 @@ def test_segment_is_late(bus, kind):
     assert Program(bus, PANEL).read("12") == ["first", *map(str, range(13))]
 
 
+def test_late_segment_is_no_full_disk(bus):
+    """A record whose segment arrives too late fails with a timeout, as it would via busd."""
+    writer = start_writer(bus, "sole")
+    writer.run("p = shmbus.Producer({'delivery.timeout.ms': 800})")
+    writer.run("p.produce('t', 'first')")
+    Program(bus, SENSOR).send(*["two segments on"] * 25, size=100_000)
+
+    with bus.paused():
+        writer.begin("p.send('t', 'late')")
+        assert "not delivered within delivery.timeout.ms" in writer.result()[1]
+
+
+def test_hang_after_restart(bus):
+    """If busd hangs after a restart, a sole writer waits for only one attach."""
+    writer = start_writer(bus, "sole")
+    writer.send("first")
+    bus.kill()
+    bus.start()
+    writer.send("x", topic="shared")
+
+    before = count_requests(bus, "AttachPartition")
+    with bus.paused():
+        writer.run("for n in range(4): p.produce('t', str(n)); time.sleep(0.4)")
+    writer.send("x", topic="shared")  # busd answers this after the requests to attach
+
+    assert count_requests(bus, "AttachPartition") - before == 1
+    assert Program(bus, PANEL).read("3") == ["first", "0", "1", "2", "3"]
+
+
 def test_attach_is_late(bus):
     """If busd hangs after it has fenced a sole writer, that stalls for only one attach."""
     writer = start_writer(bus, "sole")
