@@ -3,6 +3,7 @@
 may be worse off than via busd; see docs/design/direct-writes.md."""
 
 import re
+import time
 
 import harness
 import programs
@@ -12,6 +13,7 @@ from programs import PANEL, SENSOR, Program, define, topic
 
 pytestmark = programs.NEEDS
 
+REATTACH_WAIT_S = 0.5  # after a failed attach; see writer_path.c
 KINDS = pytest.mark.parametrize("kind", ["sole", "trusted in a container"])
 
 
@@ -170,11 +172,14 @@ def test_hang_after_restart(bus):
 
     before = count_requests(bus, "AttachPartition")
     with bus.paused():
-        writer.run("for n in range(4): p.produce('t', str(n)); time.sleep(0.4)")
+        writer.run("p.produce('t', 'second')")
+        retry = time.monotonic() + 2 * REATTACH_WAIT_S
+        harness.until(lambda: time.monotonic() > retry, "the next attach to be due")
+        writer.run("p.produce('t', 'third')")
     writer.send("x", topic="shared")  # busd answers this after the requests to attach
 
     assert count_requests(bus, "AttachPartition") - before == 1
-    assert Program(bus, PANEL).read("3") == ["first", "0", "1", "2", "3"]
+    assert Program(bus, PANEL).read("third") == ["first", "second", "third"]
 
 
 def test_attach_is_late(bus):
