@@ -6,8 +6,7 @@ ACLOCAL_AMFLAGS = -I m4
 
 # Many headers of busd include <raft.h>, and the system may have an older one than configure found.
 AM_CPPFLAGS = -D_GNU_SOURCE -I$(builddir)/libbus -I$(srcdir)/libbus -I$(srcdir)/busd $(RAFT_CFLAGS)
-# c2x is C23, by the name that the compilers of Debian 12 know too.
-AM_CFLAGS = -std=c2x -fvisibility=default $(WARN_CFLAGS) $(HARDENING_CFLAGS) $(MODE_CFLAGS) \
+AM_CFLAGS = -std=c23 -fvisibility=default $(WARN_CFLAGS) $(HARDENING_CFLAGS) $(MODE_CFLAGS) \
 	$(LOCK_CHECK_CFLAGS)
 AM_LDFLAGS = $(HARDENING_LDFLAGS) $(MODE_LDFLAGS)
 ARFLAGS = cr

@@ -31,7 +31,7 @@ MANGEN_INPUTS = man/mangen.c libbus/protocol/messages.c libbus/text/units.c \
 	busd/api/status/health.def libbus/bus/errors.def man/options.def \
 	libbus/client/client.def libbus/protocol/apis.h libbus/protocol/schema.h libbus/text/units.h
 man/mangen: $(MANGEN_INPUTS) $(BUILT_SOURCES)
-	$(AM_V_CC)$(MKDIR_P) man && $(CC_FOR_BUILD) $(AM_CPPFLAGS) -std=c2x $(CFLAGS_FOR_BUILD) -o $@ \
+	$(AM_V_CC)$(MKDIR_P) man && $(CC_FOR_BUILD) $(AM_CPPFLAGS) -std=c23 $(CFLAGS_FOR_BUILD) -o $@ \
 		$(srcdir)/man/mangen.c libbus/protocol/messages.c $(srcdir)/libbus/text/units.c
 
 $(MAN_PAGES) man/busd.conf: man/mangen $(MAN_INPUTS) Makefile

@@ -4,7 +4,7 @@
 # faultshim.so, to be loaded with LD_PRELOAD; -rpath makes libtool build a shared object.
 check_LTLIBRARIES += tests/lib/faultshim.la
 tests_lib_faultshim_la_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
-tests_lib_faultshim_la_CFLAGS = -std=c2x $(WARN_CFLAGS)
+tests_lib_faultshim_la_CFLAGS = -std=c23 $(WARN_CFLAGS)
 tests_lib_faultshim_la_LDFLAGS = -module -avoid-version -shared -rpath /nowhere
 tests_lib_faultshim_la_SOURCES = \
 	tests/lib/faultshim.c \

@@ -5,7 +5,7 @@
 
 bad=0
 read -ra compiler <<<"${CC:-cc} ${RAFT_CFLAGS-}"
-flags=(-std=c11 -D_GNU_SOURCE -Wall -Wextra -Werror -fsyntax-only -Ilibbus -Ibusd -Itools -Itests)
+flags=(-std=c23 -D_GNU_SOURCE -Wall -Wextra -Werror -fsyntax-only -Ilibbus -Ibusd -Itools -Itests)
 [ -z "${top_builddir:-}" ] || flags+=(-I"$top_builddir/libbus")
 
 # Without HAVE_CONFIG_H, no optional library is enabled.
