@@ -15,6 +15,15 @@ AC_SUBST([LIBBUS_VERSION_INFO], [0:0:0])
 
 # ---- tools -----------------------------------------------------------------------------------
 
+# The default compiler is often too old, while a newer one is installed under another name.
+AC_MSG_CHECKING([for GCC 16 or Clang 22])
+compiler=`"$srcdir/packaging/find_compiler.sh" "$CC" "$host_alias"`
+AC_MSG_RESULT([${compiler:-no}])
+AS_IF([test -z "$compiler"],
+    [AC_MSG_ERROR([shmbus is written in C23, and needs GCC 16, Clang 22 or a later release of
+either${CC:+, but CC is "$CC"}: apt-get install clang-22. Without such a compiler, use the bundle, the
+wheels or the container image; see docs/install.md.])])
+CC=$compiler
 AC_PROG_CC
 AC_MSG_CHECKING([whether pointers have 64 bits])
 AC_COMPILE_IFELSE([AC_LANG_SOURCE([[_Static_assert(__SIZEOF_POINTER__ == 8, "");]])],
@@ -45,7 +54,7 @@ AC_ARG_ENABLE([daemon],
 AM_CONDITIONAL([WITH_DAEMON], [test "x$enable_daemon" != xno])
 AC_ARG_ENABLE([werror], [AS_HELP_STRING([--enable-werror], [warnings are errors (for CI)])])
 AC_ARG_ENABLE([hardening],
-    [AS_HELP_STRING([--disable-hardening], [add no stack protector, _FORTIFY_SOURCE or RELRO flags])])
+    [AS_HELP_STRING([--disable-hardening], [add no flags for hardening, such as _FORTIFY_SOURCE])])
 AC_ARG_ENABLE([asan],
     [AS_HELP_STRING([--enable-asan], [build with the address and undefined behaviour sanitizers])])
 AC_ARG_ENABLE([tsan], [AS_HELP_STRING([--enable-tsan], [build with the thread sanitizer])])
@@ -53,9 +62,9 @@ AC_ARG_ENABLE([lock-checks],
     [AS_HELP_STRING([--enable-lock-checks],
         [abort if a function lacks a lock that it requires (default with asan, tsan and coverage)])])
 AC_ARG_ENABLE([fuzz],
-    [AS_HELP_STRING([--enable-fuzz], [build tests/fuzz with libFuzzer (needs CC=clang)])])
+    [AS_HELP_STRING([--enable-fuzz], [build tests/fuzz with libFuzzer (needs CC=clang-22)])])
 AC_ARG_ENABLE([coverage],
-    [AS_HELP_STRING([--enable-coverage], [count the code that runs, for llvm-cov (needs CC=clang)])])
+    [AS_HELP_STRING([--enable-coverage], [count the code that runs, for llvm-cov (needs CC=clang-22)])])
 AC_ARG_WITH([systemdsystemunitdir],
     [AS_HELP_STRING([--with-systemdsystemunitdir=DIR],
         [directory for the systemd unit @<:@PREFIX/lib/systemd/system@:>@; no: do not install it])],
@@ -104,7 +113,8 @@ AC_DEFUN([SHMBUS_TRY_CFLAGS], [
 
 WARN_CFLAGS=
 SHMBUS_TRY_CFLAGS([WARN_CFLAGS], [-Wall -Wextra -Wshadow -Wconversion -Wstrict-prototypes \
-    -Wmissing-prototypes -Wvla -Wformat=2 -Wundef -Wpointer-arith -Wno-format-nonliteral])
+    -Wmissing-prototypes -Wvla -Wformat=2 -Wundef -Wpointer-arith -Wno-format-nonliteral \
+    -Wlogical-op -Wduplicated-cond -Wflex-array-member-not-at-end])
 AS_IF([test "x$enable_werror" = xyes], [WARN_CFLAGS="$WARN_CFLAGS -Werror"])
 AC_SUBST([WARN_CFLAGS])
 
@@ -112,9 +122,8 @@ AC_ARG_VAR([CC_FOR_BUILD], [C compiler for the program that generates the manual
 AC_ARG_VAR([CFLAGS_FOR_BUILD], [flags for CC_FOR_BUILD])
 AS_IF([test "$cross_compiling" = no && test -z "$CC_FOR_BUILD"],
     [CC_FOR_BUILD=$CC CFLAGS_FOR_BUILD=${CFLAGS_FOR_BUILD-$WARN_CFLAGS}])
-AC_CHECK_PROGS([CC_FOR_BUILD], [cc gcc clang])
-AS_IF([test -z "$CC_FOR_BUILD"],
-    [AC_MSG_ERROR([a cross build also needs a compiler for this machine: apt-get install gcc])])
+CC_FOR_BUILD=`"$srcdir/packaging/find_compiler.sh" "$CC_FOR_BUILD"` ||
+    AC_MSG_ERROR([CC_FOR_BUILD must be GCC 16 or Clang 22 for this machine: apt-get install clang-22])
 
 MODE_CFLAGS=
 MODE_LDFLAGS=
@@ -154,7 +163,7 @@ AS_IF([test -n "$MODE_CFLAGS"], [
     LDFLAGS="$LDFLAGS $MODE_LDFLAGS"
     AC_LINK_IFELSE([AC_LANG_PROGRAM([], [])], [AC_MSG_RESULT([yes])], [
         AC_MSG_RESULT([no])
-        AC_MSG_ERROR([this mode needs a compiler with its runtime: apt-get install gcc, or clang and CC=clang])
+        AC_MSG_ERROR([this mode needs a compiler with its runtime: for CC=clang-22, apt-get install libclang-rt-22-dev])
     ])
     CFLAGS=$saved_CFLAGS
     LDFLAGS=$saved_LDFLAGS
@@ -165,17 +174,24 @@ AS_CASE([$enable_asan$enable_tsan$enable_coverage], [*yes*], [: "${enable_lock_c
 AS_IF([test "x$enable_lock_checks" = xyes], [LOCK_CHECK_CFLAGS=-DLOCK_CHECKS=1])
 AC_SUBST([LOCK_CHECK_CFLAGS])
 
+# See COUNTED_BY in libbus/protocol/schema.h. Only Clang has this flag, with which an array may name
+# a count that is declared after it.
+AS_IF([test "x$enable_asan" = xyes],
+    [SHMBUS_TRY_CFLAGS([BOUNDS_CHECK_CFLAGS], [-fexperimental-late-parse-attributes])])
+AC_SUBST([BOUNDS_CHECK_CFLAGS], ["${BOUNDS_CHECK_CFLAGS:+$BOUNDS_CHECK_CFLAGS -DBOUNDS_CHECKS=1}"])
+
 # A sanitizer does not check the functions that _FORTIFY_SOURCE substitutes.
 HARDENED=no
 AS_IF([test "x$enable_hardening" != xno && test -z "$MODE_CFLAGS"], [
     HARDENED=yes
     HARDENING_LDFLAGS=-Wl,-z,relro,-z,now
-    SHMBUS_TRY_CFLAGS([HARDENING_CFLAGS], [-fstack-protector-strong])
+    SHMBUS_TRY_CFLAGS([HARDENING_CFLAGS], [-fstack-protector-strong -fstack-clash-protection \
+        -fcf-protection])
     AC_MSG_CHECKING([whether to define _FORTIFY_SOURCE])
     AC_COMPILE_IFELSE([AC_LANG_SOURCE([[#if defined _FORTIFY_SOURCE || !defined __OPTIMIZE__
 #error the compiler or the user has chosen a level, or it would have no effect
 #endif]])],
-        [AC_MSG_RESULT([yes]); HARDENING_CFLAGS="$HARDENING_CFLAGS -D_FORTIFY_SOURCE=2"],
+        [AC_MSG_RESULT([yes]); HARDENING_CFLAGS="$HARDENING_CFLAGS -D_FORTIFY_SOURCE=3"],
         [AC_MSG_RESULT([no])])
 ])
 AC_SUBST([HARDENED])

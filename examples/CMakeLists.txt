@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Builds the examples in C and C++ against an installed shmbus.
-cmake_minimum_required(VERSION 3.16...4.4)
+cmake_minimum_required(VERSION 4.4)
 project(shmbus-examples C CXX)
 find_package(shmbus REQUIRED)
 

@@ -13,6 +13,7 @@ PHONY += print-bundle-name
 # ---- ./quickstart -------------------------------------------------------------------------------
 
 EXTRA_DIST += \
+	packaging/find_compiler.sh \
 	packaging/quickstart/debian-13.asc \
 	packaging/quickstart/output.sh \
 	packaging/quickstart/packages.sh \

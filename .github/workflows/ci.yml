@@ -21,7 +21,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        system: ["debian:12", "debian:13", "ubuntu:24.04"]
+        system: ["debian:12", "debian:13"]
         architecture: [amd64, arm64]
         stages: [quick suites]
         include:

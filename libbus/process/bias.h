@@ -47,7 +47,7 @@ enum { BIAS_THREADS_MAX = 4 };
 static inline uintptr_t
 bias_thread_id(void)
 {
-#if defined(__x86_64__) && (__GNUC__ >= 11 || defined(__clang__))
+#ifdef __x86_64__
     return (uintptr_t)__builtin_thread_pointer();
 #else
     return (uintptr_t)pthread_self();

@@ -184,16 +184,30 @@ unpack() {
 
 # ---- all systems --------------------------------------------------------------------------------
 
-# install_packages NEEDED…: provides the packages NEEDED, those in `optional`, and C-Raft. Only an
-# optional package may still be missing afterwards.
+# configure finds the compiler in the same way. It also reports a CC that is too old.
+has_compiler() {
+    [ -n "${CC-}" ] || "$top/packaging/find_compiler.sh" >/dev/null
+}
+
+require_compiler() {
+    has_compiler || fail "shmbus needs GCC 16 or Clang 22, and this system has neither. Install one of
+them; Debian 13 has the package clang-22, and Debian 12 has it among its security updates.
+Or use the bundle, the wheels or the container image, which need no compiler; see docs/install.md."
+}
+
+# install_packages NEEDED…: provides the packages NEEDED, those in `optional`, a current compiler and
+# C-Raft. Only an optional package may still be missing afterwards.
 install_packages() {
     local optional=("${optional[@]}")
 
     if uses_apt; then
         has_raft || optional+=(libraft-dev)
+        has_compiler || optional+=(clang-22)
         install_with_apt "$@"
+        require_compiler
         has_raft || unpack_raft
     else
         report_missing "$@" libraft-dev
+        require_compiler
     fi
 }

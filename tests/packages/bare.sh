@@ -82,6 +82,13 @@ sources() {
     fi
 }
 
+# find_mirror LABEL: prints this machine's mirror of the archive with that label.
+find_mirror() {
+    # shellcheck disable=SC2016 # apt-get expands it
+    apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' "Label: $1" | sed -n 1p |
+        grep . || fail "apt knows no mirror of $1; run apt-get update"
+}
+
 prove() {
     local -A base=([ubuntu]=bookworm [no-dpkg]=trixie)
     local codename=${base[$1]-$1}
@@ -94,7 +101,11 @@ prove() {
         fail "debootstrap failed; see $root.log"
     # The mirror may be behind a proxy, or be a snapshot.
     apt-config dump | sed -nE '/^Acquire::(Check-|https?::Proxy)/p' >"$root/etc/apt/apt.conf.d/50host"
-    echo "127.0.0.1 localhost" >"$root/etc/hosts" # as the installer of Debian would
+
+    # As the installer of Debian would. Debian 12 has clang-22 only among its security updates.
+    echo "127.0.0.1 localhost" >"$root/etc/hosts"
+    echo "deb $security_mirror $codename-security main" >>"$root/etc/apt/sources.list"
+
     mkdir "$root/root/shmbus"
     sources | tar -x -C "$root/root/shmbus"
     [ "$script" != from_release.sh ] ||
@@ -122,9 +133,8 @@ prove() {
 [ "$(id -u)" -eq 0 ] || fail "run this as root"
 type debootstrap systemd-nspawn pgrep >/dev/null ||
     fail "apt-get install debootstrap procps systemd-container"
-# shellcheck disable=SC2016 # apt-get expands it
-mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Created-By: Packages' 'Label: Debian' | sed -n 1p)
-[ -n "$mirror" ] || fail "apt knows no Debian mirror; run apt-get update"
+mirror=$(find_mirror Debian)
+security_mirror=$(find_mirror Debian-Security)
 script=from_source.sh
 case ${1-} in
 --release) script=from_release.sh && shift ;;

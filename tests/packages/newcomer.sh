@@ -41,6 +41,7 @@ restore_dpkg() {
 }
 
 # Lets Debian 13 pass for Fedora, and installs exactly what ./quickstart then reports as missing.
+# Clang stands for Fedora's newer GCC.
 imitate_fedora() {
     local names packages
     printf '%s\n' 'PRETTY_NAME="Fedora Linux"' ID=fedora >/etc/os-release
@@ -52,7 +53,7 @@ imitate_fedora() {
         packaging/quickstart/packages.txt)
 
     restore_dpkg
-    apt-get -qq --no-install-recommends install "${packages[@]}" >/dev/null
+    apt-get -qq --no-install-recommends install "${packages[@]}" clang-22 >/dev/null
     hide_dpkg
 }
 

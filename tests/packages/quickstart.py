@@ -15,6 +15,7 @@ from pathlib import Path
 import harness
 import pytest
 
+CC = os.environ["CC"]
 CONFIGURE = r"""
 pkg-config --modversion raft >raft_version
 printf 'all:\n\t@seq 1000\n\t@test ! -e broken\n' >Makefile
@@ -52,6 +53,7 @@ class Machine:
 
         shutil.copytree(harness.SOURCE / "packaging/quickstart", self.parts)
         shutil.copy(harness.SOURCE / "quickstart", self.top)
+        shutil.copy(harness.SOURCE / "packaging/find_compiler.sh", self.top / "packaging")
         system = self.parts / "system.sh"
         write(system, system.read_text().replace("/etc/os-release", f"{root}/os-release"))
         write(self.top / "tests/interop/clients/debian-packages", "")
@@ -61,6 +63,15 @@ class Machine:
         for program in Path("/usr/bin").iterdir():
             if not program.name.startswith(("apt", "dpkg", "sudo")):
                 (self.bin / program.name).symlink_to(program)
+        self.provide_compilers({"gcc": "__GNUC__=16"})
+
+    def provide_compilers(self, macros):
+        """Leaves only these C compilers. Each is the preprocessor, with one macro as its version."""
+        for name in "gcc", "gcc-16", "clang", "clang-22":
+            (self.bin / name).unlink(missing_ok=True)
+        self.stub("cc", f'PATH={os.environ["PATH"]} exec {CC} -undef "$@"')
+        for name, macro in macros.items():
+            self.stub(name, f'exec cc -D{macro} "$@"')
 
     def identify_as(self, *fields):
         write(self.root / "os-release", "\n".join(fields) + "\n")
@@ -200,6 +211,40 @@ def test_cannot_install(machine):
     (machine.bin / "sudo").unlink()
     assert "apt-get install gcc libnng-dev\n" in machine.quickstart(status=1)
     assert " install " not in calls.read_text()
+
+
+def test_installs_clang(machine):
+    """./quickstart installs Clang 22 only if it finds neither that nor GCC 16."""
+    calls = imitate_ubuntu(machine, missing="clang-22")
+    for compilers in {"gcc": "__GNUC__=16"}, {"gcc": "__GNUC__=15", "clang": "__clang_major__=23"}:
+        machine.provide_compilers(compilers)
+        machine.quickstart("build")
+        assert calls.read_text() == ""
+
+    machine.provide_compilers({"gcc": "__GNUC__=15", "clang": "__clang_major__=21"})
+    write_script(machine.root / "clang-22", 'exec cc -D__clang_major__=22 "$@"')
+    machine.stub("apt-get", f'case "$*" in *" install clang-22") cp ~/clang-22 {machine.bin}; esac')
+    machine.quickstart("build")
+    assert (machine.bin / "clang-22").exists()
+
+
+def test_no_compiler(machine):
+    """If ./quickstart can get no current compiler, it names the ways that need none."""
+    imitate_ubuntu(machine, missing="clang-22", unavailable="clang-22")
+    machine.provide_compilers({"gcc": "__GNUC__=15"})
+    output = machine.quickstart(status=1)
+    assert "GCC 16 or Clang 22" in output and "configuring" not in output, output
+    assert "the bundle, the wheels or the container image" in output, output
+
+
+def test_configure_rejects_old_compiler(machine):
+    """configure rejects an old compiler in CC, and names the two that it accepts."""
+    machine.provide_compilers({"gcc": "__GNUC__=15", "gcc-16": "__GNUC__=16"})
+    command = [harness.SOURCE / "configure", "CC=gcc"]
+    done = subprocess.run(
+        command, cwd=machine.root, env=machine.env, capture_output=True, text=True
+    )
+    harness.expect_failure(done, 1, "GCC 16, Clang 22", 'CC is "gcc"')
 
 
 def make_mirror(machine):

@@ -112,7 +112,9 @@ find_cpus(struct bench *bench)
     cpu_set_t set;
     if (sched_getaffinity(0, sizeof set, &set) < 0)
         return;
-    for (int cpu = 0; cpu < CPU_SETSIZE && cpu < BENCH_CPUS_MAX; cpu++)
+
+    static_assert(BENCH_CPUS_MAX <= CPU_SETSIZE);
+    for (int cpu = 0; cpu < BENCH_CPUS_MAX; cpu++)
         if (CPU_ISSET((size_t)cpu, &set))
             bench->cpus[bench->cpu_count++] = cpu;
     bench->cpus_allowed = bench->cpu_count;
