@@ -303,7 +303,8 @@ def versions_comment(field):
 def write_struct(out, struct, fields):
     out.append(f"struct {struct} {{")
     for field in fields:
-        out.append(f"    {field.c_type()}{field.name};{versions_comment(field)}")
+        bound = f" COUNTED_BY({field.name}_count)" if field.array else ""
+        out.append(f"    {field.c_type()}{field.name}{bound};{versions_comment(field)}")
         if field.array:
             null = " /* -1: null */" if field.null[0] != NEVER else ""
             out.append(f"    int32_t {field.name}_count;{null}")

@@ -10,6 +10,19 @@
 #include <stdint.h>
 #include <string.h>
 
+/*
+ * Names the count of an array, against which UBSan then checks each index. So raise the count before
+ * you use an element; `items[count++]` does that.
+ *
+ * Only Clang's build with --enable-asan has the attribute. For the size of an object, GCC reads the
+ * count before that increment, so _FORTIFY_SOURCE=3 would abort correct code.
+ */
+#ifdef BOUNDS_CHECKS
+#define COUNTED_BY(count) __attribute__((counted_by(count)))
+#else
+#define COUNTED_BY(count)
+#endif
+
 /** A UUID, such as a topic id. All zeros means none. */
 struct uuid {
     uint8_t b[16];
