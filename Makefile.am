@@ -7,9 +7,12 @@ ACLOCAL_AMFLAGS = -I m4
 # Many headers of busd include <raft.h>, and the system may have an older one than configure found.
 AM_CPPFLAGS = -D_GNU_SOURCE -I$(builddir)/libbus -I$(srcdir)/libbus -I$(srcdir)/busd $(RAFT_CFLAGS)
 AM_CFLAGS = -std=c23 -fvisibility=default $(WARN_CFLAGS) $(HARDENING_CFLAGS) $(MODE_CFLAGS) \
-	$(LOCK_CHECK_CFLAGS)
+	$(LOCK_CHECK_CFLAGS) $(BOUNDS_CHECK_CFLAGS)
 AM_LDFLAGS = $(HARDENING_LDFLAGS) $(MODE_LDFLAGS)
 ARFLAGS = cr
+
+# CC_LAUNCHER may name ccache. The tests get the plain compiler, since they change the user and HOME.
+CC = $(CC_LAUNCHER) @CC@
 
 bin_PROGRAMS =
 sbin_PROGRAMS =
@@ -27,9 +30,9 @@ CLEANFILES =
 MOSTLYCLEANFILES =
 PHONY =
 TESTS =
-EXTRA_DIST = .ci/run .clang-format .clang-tidy .eslintrc.json .flake8 .git-blame-ignore-revs \
+EXTRA_DIST = .ci/run .clang-format .clang-tidy .flake8 .git-blame-ignore-revs \
 	.gitattributes .github .rustfmt.toml ARCHITECTURE.md CONTRIBUTING.md LICENSE NEWS.md \
-	README.md SECURITY.md docs libbus.map quickstart
+	README.md SECURITY.md docs eslint.config.cjs libbus.map quickstart
 
 # The tool is built as busctl and installed as shmbusctl, because systemd owns /usr/bin/busctl. In
 # any other directory, busctl is a link to it, and is the name that the manuals use. Both
@@ -112,7 +115,8 @@ SH_LOG_DRIVER = $(LOG_DRIVER)
 PY_LOG_DRIVER = $(LOG_DRIVER)
 AM_TESTS_ENVIRONMENT = \
 	top_srcdir='$(abs_top_srcdir)'; top_builddir='$(abs_top_builddir)'; \
-	CC='$(CC)'; MODE_CFLAGS='$(MODE_CFLAGS)'; PYTHON='$(PYTHON)'; PYTHONDONTWRITEBYTECODE=1; \
+	CC='@CC@'; MODE_CFLAGS='$(MODE_CFLAGS)'; PYTHON='$(PYTHON)'; PYTHONDONTWRITEBYTECODE=1; \
+	PATH='$(abs_top_builddir)/tests/bin':$$PATH; \
 	PYTHONPATH='$(abs_top_srcdir)/tests/system/lib:$(abs_top_srcdir)/tests/lib'; \
 	MAN_PAGES='$(MAN_PAGES)'; FUZZ_TARGETS='$(FUZZERS)'; SANITIZED=$(SANITIZED); \
 	CXX='$(CXX)'; CARGO='$(CARGO)'; HAVE_PYTHON_BINDING=$(HAVE_PYTHON_BINDING); \

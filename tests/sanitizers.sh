@@ -17,12 +17,12 @@ jobs=${SHMBUS_JOBS:-2}
 # For the selections, compiling costs more than running, so they are hardly optimized. -g1 gives
 # the line numbers for a report.
 case $name in
-asan | asan-slow) flags=(--enable-asan CC=clang CFLAGS="-g1 -O0") ;;
-asan-all) flags=(--enable-asan CC=clang CFLAGS="-g1 -O1") ;;
+asan | asan-slow) flags=(--enable-asan CC=clang-22 CFLAGS="-g1 -O0") ;;
+asan-all) flags=(--enable-asan CC=clang-22 CFLAGS="-g1 -O1") ;;
 tsan) flags=(--enable-tsan CFLAGS="-g1 -Og") ;;
 tsan-all) flags=(--enable-tsan CFLAGS="-g1 -O1") ;;
-fuzz) flags=(--enable-asan --enable-fuzz CC=clang CFLAGS="-g1 -O0") ;;
-coverage) flags=(--enable-coverage CC=clang CFLAGS=-O0) ;;
+fuzz) flags=(--enable-asan --enable-fuzz CC=clang-22 CFLAGS="-g1 -O0") ;;
+coverage) flags=(--enable-coverage CC=clang-22 CFLAGS=-O0) ;;
 *) echo "usage: sanitizers.sh asan[-slow|-all] | tsan[-all] | fuzz | coverage" >&2 && exit 2 ;;
 esac
 [[ $name != asan* || ${SHMBUS_CHECK-} != whole ]] || flags+=(--enable-werror)

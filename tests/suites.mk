@@ -139,8 +139,10 @@ SELECT_TESTS = $(BASH) $(srcdir)/tests/lib/select.sh '$(TESTS)' '$(SLOW_TESTS) $
 check-all:
 	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) '')"
 
+# These tests spend much of their time waiting, so CI runs the linters beside them.
 check-suites:
-	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) '$(QUICK_TESTS) $(SLOW_TESTS)')"
+	exec $(MAKE) $(AM_MAKEFLAGS) check \
+		TESTS="$(BESIDE_SUITES) $$($(SELECT_TESTS) '$(QUICK_TESTS) $(SLOW_TESTS)')"
 
 check-slow:
 	$(MAKE) $(AM_MAKEFLAGS) check TESTS='$(SLOW_TESTS)'

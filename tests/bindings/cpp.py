@@ -36,7 +36,8 @@ def test_suite(tools, report_case):
     flags, compiler = SANITIZERS, toolchain.CXX
     if harness.SANITIZED:  # the program must have the same runtime as libbus
         flags = os.environ["MODE_CFLAGS"]
-        compiler = ["clang++"] if "clang" in os.environ["CC"] else compiler
+        if "clang" in os.environ["CC"]:
+            compiler = os.environ["CC"].replace("clang", "clang++").split()
     flags = [flag for flag in flags.split() if "fuzzer" not in flag]
     source = BINDING / "tests/binding_test.cpp"
     program = tools.compile(
@@ -99,7 +100,8 @@ def test_readme(tools):
     for index, text in enumerate(block for block in blocks if "int main" in block):
         source = tools.directory / f"readme{index}.cpp"
         source.write_text(text)
-        programs.append(tools.compile(source, compiler=shutil.which("clang++") and ["clang++"]))
+        clang = shutil.which("clang++-22")
+        programs.append(tools.compile(source, compiler=clang and [clang]))
 
     pubsub, hello, consumer, worker, table = programs
     assert tools.run(pubsub) == "hello\nbye\n"

@@ -34,7 +34,10 @@ def test_is_generated():
 def test_cargo_test(tools, report_case):
     """cargo test passes without a warning."""
     # With RUSTC_BOOTSTRAP, rustdoc also checks why a compile_fail example fails.
-    done = tools.attempt(*tools.cargo("test", "bindings/rust"), "--no-fail-fast", RUSTC_BOOTSTRAP=1)
+    # The tests share a process, in which a record that one of them loses would fail the commits of
+    # the others. So they run one at a time.
+    command = *tools.cargo("test", "bindings/rust"), "--no-fail-fast"
+    done = tools.attempt(*command, RUSTC_BOOTSTRAP=1, RUST_TEST_THREADS=1)
     output = (done.stdout + done.stderr).decode(errors="replace")
     results = toolchain.report(report_case, output, r"^test (?P<name>.*) \.\.\. (?P<result>\w+)$")
     assert done.returncode == 0 and "\nwarning" not in output, output

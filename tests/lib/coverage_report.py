@@ -44,7 +44,7 @@ def real_binary(name):
 def llvm_cov(*arguments):
     """Runs llvm-cov on the product, and returns its output."""
     first, *others = map(real_binary, BINARIES)
-    command = ["llvm-cov", *arguments, "-instr-profile=merged.profdata", first]
+    command = ["llvm-cov-22", *arguments, "-instr-profile=merged.profdata", first]
     command += [f"-object={other}" for other in others]
     return subprocess.check_output(command + PRODUCT, text=True)
 
@@ -78,7 +78,7 @@ def format_row(name, counts):
 
 def main():
     profiles = glob.glob("profiles/*.profraw")
-    subprocess.check_call(["llvm-profdata", "merge", "-o", "merged.profdata", *profiles])
+    subprocess.check_call(["llvm-profdata-22", "merge", "-o", "merged.profdata", *profiles])
 
     shutil.rmtree(REPORT, ignore_errors=True)
     llvm_cov("show", "-format=html", "-show-instantiations=false", f"-output-dir={REPORT}")

@@ -25,9 +25,11 @@ EXTRA_DIST += \
 	tests/lib/client_check.h \
 	tests/lib/codec_lookup.h \
 	tests/lib/compare.h \
+	tests/lib/conda-tools \
 	tests/lib/driver.sh \
 	tests/lib/frame_feed.h \
 	tests/lib/gateway.py \
+	tests/lib/last_release \
 	tests/lib/metadata_apply.h \
 	tests/lib/offsets_count.h \
 	tests/lib/expected_skips \

@@ -6,10 +6,13 @@
   is the first paragraph of the case's docstring;
 - for a case that fails, the end of the log of each busd, and the command that repeats the case."""
 
+import functools
 import inspect
 import os
+import re
 import shlex
 import shutil
+import subprocess
 import sys
 import unittest
 
@@ -80,6 +83,16 @@ def repeat_command(item):
 # ---- what a case needs ---------------------------------------------------------------------------
 
 
+MIN_VERSIONS = {"cmake": (4, 4), "node": (26, 0)}
+
+
+@functools.cache
+def version_of(program):
+    """Returns the major and the minor version of a program."""
+    output = subprocess.check_output([program, "--version"], text=True)
+    return tuple(map(int, re.search(r"(\d+)\.(\d+)", output).groups()))
+
+
 def skip_reason(item):
     """Returns why this machine or this build cannot run a case, or None."""
     unsanitized = item.get_closest_marker("unsanitized")
@@ -91,6 +104,8 @@ def skip_reason(item):
         for name in marker.args:
             if not marker.kwargs.get("found", shutil.which(name)):
                 missing.append(name)
+            elif name in MIN_VERSIONS and version_of(name) < MIN_VERSIONS[name]:
+                missing.append("%s %d.%d" % (name, *MIN_VERSIONS[name]))
     if missing:
         return harness.not_installed(" and ".join(missing))
 

@@ -8,6 +8,7 @@
 import importlib.util
 import os
 import pathlib
+import shutil
 import subprocess
 import sys
 
@@ -51,6 +52,16 @@ def use_python_with_pytest():
         sys.exit(f"the tests need pytest for {sys.executable}; ./quickstart check installs it")
 
 
+def is_new(name):
+    """Returns true if git shows that the last release did not have this file."""
+    release = (SOURCE / "tests/lib/last_release").read_text().strip()
+    command = ["git", "-c", "safe.directory=*", "-C", SOURCE, "ls-tree", release, "--", name]
+    if not shutil.which("git"):
+        return False
+    listed = subprocess.run(command, capture_output=True, check=False)
+    return listed.returncode == 0 and not listed.stdout
+
+
 def main():
     test, *options = sys.argv[1:]
     name = os.path.relpath(os.path.realpath(test.partition("::")[0]), SOURCE.resolve())
@@ -64,6 +75,11 @@ def main():
         use_sanitized_python()
     else:
         use_python_with_pytest()
+
+    # CI runs new files with the delay of harness.py. The builds with sanitizers lack its shim.
+    is_ci = os.environ.get("SHMBUS_CHECK") == "whole"
+    if is_ci and os.environ["SANITIZED"] == "no" and is_new(name):
+        os.environ.setdefault("SHMBUS_DELAY", "yes")
 
     import pytest
 

@@ -4,27 +4,17 @@
 # the compiler's flags as arguments. FILES selects sources, as patterns from the top of the tree.
 #
 # The whole product takes too long for each change. So `make check-style`, which passes no arguments,
-# selects the C and C++ sources that were added after 0.5.0, tests included. A new C header is checked
-# with the sources that include it, and a new C++ header by itself. It also runs eslint, with the
-# rules in .eslintrc.json, on the new JavaScript files.
+# checks the new C and C++ files and the changed lines, tests included. A C header is checked with
+# the sources that include it, and a C++ header by itself.
 . "$(dirname "$0")/files.sh"
 
-require_version clang-tidy 14.0.6
+require_version clang-tidy-22 22
 if [ $# -eq 0 ]; then
-    release=508b536b
-    git -c safe.directory='*' cat-file -e "$release^{commit}" 2>/dev/null ||
-        { echo "needs the history of the repository, to find the new files" && exit 77; }
-    added_files() {
-        git -c safe.directory='*' diff --name-only --no-renames --diff-filter=A "$release" -- "$@"
-    }
-
-    # Only Debian's own node finds Debian's modules by itself.
-    export NODE_PATH=/usr/share/nodejs
-    require_version eslint v6.4.0
-    added_files '*.js' '*.mjs' '*.cjs' | xargs -r eslint --format unix --max-warnings 0
-
-    added=$(added_files '*.c' '*.cc' '*.cpp' '*.hpp')
-    exec make -s -C "${top_builddir:?run by make check}" analyze FILES="${added//$'\n'/ }"
+    require_history
+    export LINE_FILTER
+    LINE_FILTER=$(lines_to_lint '*.[ch]' '*.cc' '*.[ch]pp')
+    changed=$(jq -r '.[].name | select(test("\\.(c|cc|[ch]pp)$"))' <<<"$LINE_FILTER")
+    exec make -s -C "${top_builddir:?run by make check}" analyze FILES="${changed//$'\n'/ }"
 fi
 
 read -ra patterns <<<"${FILES:-bindings/python/src/*.c busd/*.c libbus/*.c tools/*.c}"
@@ -38,7 +28,7 @@ analyze() {
     local flags=(-fno-caret-diagnostics -Xclang -analyzer-config -Xclang max-nodes=10000)
 
     case $1 in
-    *.c) flags+=(-std=c11) ;;
+    *.c) flags+=(-std=c23) ;;
     *) flags+=(-xc++ -std=c++20 -Ibindings/cpp/include) ;;
     esac
 
@@ -49,7 +39,7 @@ analyze() {
     *) flags+=(-include tests/lint/analyze.h) ;;
     esac
 
-    clang-tidy --quiet "$1" -- "${flags[@]}" "${@:2}"
+    clang-tidy-22 --quiet --line-filter="${LINE_FILTER-[]}" "$1" -- "${flags[@]}" "${@:2}"
 }
 export -f analyze
 

@@ -35,6 +35,43 @@ require_version() {
     exit 77
 }
 
+last_release=$(<tests/lib/last_release)
+
+# The linters have checked each file whole that was added after this commit.
+first_linted=508b536b
+
+require_history() {
+    git -c safe.directory='*' cat-file -e "$first_linted^{commit}" 2>/dev/null && return
+    echo "needs the history of the repository, to find what has changed"
+    exit 77
+}
+
+# changed_lines PATTERN…: prints "FILE FIRST:LAST…" for each of these files that has new or changed
+# lines since the last release.
+changed_lines() {
+    git -c safe.directory='*' diff --no-color --no-ext-diff --no-prefix --unified=0 \
+        "$last_release" -- "$@" | awk '
+        /^diff / { is_header = 1 }
+        is_header && /^\+\+\+ / { file = $2; is_header = 0 }
+        /^@@ / {
+            count = split(substr($3, 2), added, ",") == 2 ? added[2] : 1
+            if (count > 0)
+                ranges[file] = ranges[file] " " added[1] ":" (added[1] + count - 1)
+        }
+        END { for (file in ranges) print file ranges[file] }' | sort
+}
+
+# lines_to_lint PATTERN…: prints the changed lines of these files, and all lines of the new ones, in
+# the JSON of clang-tidy's --line-filter.
+lines_to_lint() {
+    {
+        git -c safe.directory='*' diff --name-only --no-renames --diff-filter=A "$first_linted" \
+            -- "$@" | sed 's/$/ 1:1000000/'
+        changed_lines "$@"
+    } | jq -Rnc '[inputs | split(" ")] | group_by(.[0])
+        | map({name: .[0][0], lines: map(.[1:][] | split(":") | map(tonumber))})'
+}
+
 # public_functions: prints the sorted names of the functions that the headers of libbus declare.
 public_functions() {
     local compiler header

@@ -1,14 +1,20 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
-# Checks that C and C++ files are formatted by clang-format, and Rust files by rustfmt.
+# Checks that C and C++ code is formatted by clang-format, and Rust files by rustfmt. The releases of
+# clang-format differ in details, so it checks only the lines that have changed since our last release.
 . "$(dirname "$0")/files.sh"
 
-require_version clang-format 14.0.6
+require_version clang-format-22 22
 require_version rustfmt 1.5.1
-mapfile -t sources < <(files '*.[ch]' '*.[ch]pp')
-clang-format --dry-run -Werror "${sources[@]}" || {
-    echo "to fix it: clang-format -i FILE"
-    exit 1
-}
+require_history
+
+bad=0
+while read -r file ranges; do
+    read -ra ranges <<<"$ranges"
+    clang-format-22 --dry-run -Werror "${ranges[@]/#/--lines=}" "$file" || bad=1
+done < <(changed_lines '*.[ch]' '*.[ch]pp')
+[ "$bad" -eq 0 ] || echo "to fix it: git clang-format-22 --force ${last_release:0:8}"
+
 mapfile -t sources < <(files '*.rs' | grep -v /generated.rs)
-rustfmt --check --edition 2021 "${sources[@]}" || { echo "to fix it: rustfmt FILE" && exit 1; }
+rustfmt --check --edition 2021 "${sources[@]}" || { echo "to fix it: rustfmt FILE" && bad=1; }
+exit "$bad"

@@ -18,6 +18,7 @@ LINTS = \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
 	tests/lint/platform.sh \
+	tests/lint/public_code.sh \
 	tests/lint/symbols.sh
 TESTS += $(LINTS)
 
@@ -25,6 +26,7 @@ TESTS += $(LINTS)
 STYLE_LINTS = \
 	tests/lint/analyze.sh \
 	tests/lint/clippy.sh \
+	tests/lint/eslint.sh \
 	tests/lint/format.sh \
 	tests/lint/groff.sh \
 	tests/lint/mypy.sh \
@@ -43,5 +45,5 @@ analyze: $(BUILT_SOURCES)
 PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h \
-	tests/lint/files.sh tests/lint/layers.awk tests/lint/producer_calls.awk \
-	tests/lint/producer_parts.awk
+	tests/lint/eslint/package-lock.json tests/lint/eslint/package.json tests/lint/files.sh \
+	tests/lint/layers.awk tests/lint/producer_calls.awk tests/lint/producer_parts.awk

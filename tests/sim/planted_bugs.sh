@@ -336,7 +336,7 @@ plant "solo: append for the next writer during a revocation" busd/api/request/so
     '!is_revoking && ' '' \
     'marking: |isolation: '
 plant "solo: attach a trusted writer to the files" busd/api/data/shm_attach.c \
-    '    if (writes)' '    if (false)' \
+    'rc = log_end_solo(log->log);' 'rc = 0;' \
     'marking: |isolation: '
 plant "solo: give the writer any segment" busd/api/data/shm_attach.c \
     '(request->seq < 0 || (uint32_t)request->generation != a->solo_generation)' 'false' \

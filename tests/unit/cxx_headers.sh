@@ -9,7 +9,7 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 # If the library was built with a sanitizer, the program must use the same one.
 read -ra mode <<<"${MODE_CFLAGS-}"
-[[ ${#mode[@]} -eq 0 || ${CC-} != *clang* ]] || compiler=clang++
+[[ ${#mode[@]} -eq 0 || ${CC-} != *clang* ]] || compiler=${CC/clang/clang++}
 "$compiler" -std=c++11 -Wall -Wextra -Werror -pedantic "${mode[@]}" -I"$top_srcdir/libbus" \
     "$top_srcdir/tests/unit/cxx_headers.cc" -o "$work/program" \
     -L"$top_builddir/.libs" -lbus -Wl,-rpath,"$top_builddir/.libs"

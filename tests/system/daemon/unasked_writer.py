@@ -3,11 +3,11 @@
 may be worse off than via busd; see docs/design/direct-writes.md."""
 
 import re
-import time
 
 import harness
 import programs
 import pytest
+import waiting
 import web
 from programs import PANEL, SENSOR, Program, define, topic
 
@@ -173,8 +173,7 @@ def test_hang_after_restart(bus):
     before = count_requests(bus, "AttachPartition")
     with bus.paused():
         writer.run("p.produce('t', 'second')")
-        retry = time.monotonic() + 2 * REATTACH_WAIT_S
-        harness.until(lambda: time.monotonic() > retry, "the next attach to be due")
+        waiting.let_time_pass(2 * REATTACH_WAIT_S)
         writer.run("p.produce('t', 'third')")
     writer.send("x", topic="shared")  # busd answers this after the requests to attach
 

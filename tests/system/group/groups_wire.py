@@ -6,10 +6,10 @@ partitions of dead members are reassigned."""
 
 import signal
 import struct
-import time
 
 import harness
 import pytest
+import waiting
 from wire_member import (
     HEARTBEAT,
     Member,
@@ -154,8 +154,7 @@ def test_daemon_stopped(bus):
     bus.busd.wait_stopped()
     for member in members:
         member.send(HEARTBEAT, 3, member.member_ref() + struct.pack(">h", -1))
-    deadline = time.monotonic() + SESSION_MS / 1000 * 2
-    harness.until(lambda: time.monotonic() > deadline, "the session timeout to pass")
+    waiting.let_time_pass(SESSION_MS / 1000 * 2)
     bus.busd.signal(signal.SIGCONT)
     for member in members:
         response = member.receive()

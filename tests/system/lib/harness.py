@@ -46,6 +46,11 @@ if os.environ.get("SHMBUS_DIRECT", "yes") not in ("yes", "no"):
 DIRECT = os.environ.get("SHMBUS_DIRECT") != "no"
 ACCESS_SETTINGS = {} if DIRECT else {"topic.access.direct": ""}
 
+# With SHMBUS_DELAY=yes, the background threads of busd are slow. A test that asserts before one of
+# them has acted then fails in every run, and not just in one of a hundred.
+DELAY = os.environ.get("SHMBUS_DELAY") == "yes"
+DELAYS = "worker:unlink:1+:delay:100;worker:rename:1+:delay:100;worker:fdatasync:1+:delay:20"
+
 # Matches the start of a sanitizer report on standard error.
 REPORT = re.compile(
     r"ERROR: (?:Address|Leak)Sanitizer|WARNING: ThreadSanitizer"
@@ -462,9 +467,14 @@ class Bus:
 
     def launch(self, *arguments, env=None, preexec=None):
         """Starts busd without waiting for it."""
-        self.busd = self.spawn(
-            self.command(*arguments), "busd", env=env or self.environment(), preexec=preexec
-        )
+        env = env or self.environment()
+
+        # A test that preloads a shim itself controls the order of events.
+        if DELAY and "LD_PRELOAD" not in env:
+            asan = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+            env = {**env, "LD_PRELOAD": str(SHIM), "SHMBUS_FAULT": DELAYS, "ASAN_OPTIONS": asan}
+
+        self.busd = self.spawn(self.command(*arguments), "busd", env=env, preexec=preexec)
         return self.busd
 
     def start(self, *arguments, env=None, preexec=None):

@@ -13,6 +13,7 @@ import cluster
 import harness
 import pytest
 import table_client
+import waiting
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
@@ -334,10 +335,9 @@ def test_stopped_in_load(bus, name):
     reader.start("open", name)
     reader.process.wait_stopped()
 
-    stopped = time.monotonic()
     bus.busctl("topic", "alter", name, "-c", "min.compaction.lag.ms=0")
     compact_away(bus, name, writer, "gone")
-    harness.until(lambda: time.monotonic() > stopped + 0.1, "the time that any load may take")
+    waiting.let_time_pass(0.1)  # the time that any load may take
     reader.resume()
     reader.finish()
     assert reader.entries() == {"kept": "1", "filler": "x"}
