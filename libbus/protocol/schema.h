@@ -11,8 +11,8 @@
 #include <string.h>
 
 /*
- * Names the count of an array, against which UBSan then checks each index. So raise the count before
- * you use an element; `items[count++]` does that.
+ * Names the count of an array, against which UBSan then checks each index. So raise the count
+ * before you use an element; `items[count++]` does that.
  *
  * Only Clang's build with --enable-asan has the attribute. For the size of an object, GCC reads the
  * count before that increment, so _FORTIFY_SOURCE=3 would abort correct code.

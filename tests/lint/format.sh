@@ -13,7 +13,7 @@ while read -r file ranges; do
     read -ra ranges <<<"$ranges"
     clang-format-22 --dry-run -Werror "${ranges[@]/#/--lines=}" "$file" || bad=1
 done < <(changed_lines '*.[ch]' '*.[ch]pp')
-[ "$bad" -eq 0 ] || echo "to fix it: git clang-format-22 --force ${last_release:0:8}"
+[ "$bad" -eq 0 ] || echo "to fix it: git clang-format-22 --binary clang-format-22 --force ${last_release:0:8}"
 
 mapfile -t sources < <(files '*.rs' | grep -v /generated.rs)
 rustfmt --check --edition 2021 "${sources[@]}" || { echo "to fix it: rustfmt FILE" && bad=1; }
