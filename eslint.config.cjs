@@ -7,17 +7,17 @@ const globals = require("globals");
 const web = "busd/console/web/*.js";
 
 module.exports = [
-    js.configs.recommended,
-    {
-        rules : {
-            eqeqeq : [ "error", "smart" ],
-            "max-len" : [ "error", 100 ],
-            "no-shadow" : "error",
-            "no-var" : "error",
-            "prefer-const" : "error",
-            semi : "error",
-        },
+  js.configs.recommended,
+  {
+    rules: {
+      eqeqeq: ["error", "smart"],
+      "max-len": ["error", 100],
+      "no-shadow": "error",
+      "no-var": "error",
+      "prefer-const": "error",
+      semi: "error",
     },
-    {files : [ web ], languageOptions : {globals : globals.browser}},
-    {ignores : [ web ], languageOptions : {globals : globals.node}},
+  },
+  { files: [web], languageOptions: { globals: globals.browser } },
+  { ignores: [web], languageOptions: { globals: globals.node } },
 ];

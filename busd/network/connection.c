@@ -478,7 +478,7 @@ receive(struct connection *c)
         c->active_ms = clock_mono_ms();
     } else if (n == 0 || errno == ECONNRESET) {
         c->end.half_closed = true; /* buffered requests are still handled */
-    } else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR) {
+    } else if (errno != EAGAIN && errno != EINTR) {
         c->state = CONNECTION_BROKEN;
     }
 }

@@ -244,7 +244,7 @@ check_send_result(struct connection *c, ssize_t n)
     else if (errno == ETOOMANYREFS)
         connection_fail(c, "the file descriptors in flight exceed busd's limit on open files; "
                            "find their holders with 'grep scm_fds /proc/*/fdinfo/*'");
-    else if (errno != EAGAIN && errno != EWOULDBLOCK && errno != EINTR)
+    else if (errno != EAGAIN && errno != EINTR)
         connection_fail(c, strerror(errno));
     return n < 0 && errno == EINTR;
 }
