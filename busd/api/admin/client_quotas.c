@@ -205,10 +205,9 @@ echo_entity(struct api_request *r, const struct alter_client_quotas_request_entr
         &alter_client_quotas_response_entry_entity_schema, &r->arena, (size_t)entry->entity_count);
     if (!out->entity)
         return -BUS_ERR_NO_MEMORY;
-    for (; out->entity_count < entry->entity_count; out->entity_count++)
-        out->entity[out->entity_count] = (struct alter_client_quotas_response_entry_entity){
-            entry->entity[out->entity_count].entity_type,
-            entry->entity[out->entity_count].entity_name};
+    for (int32_t i = 0; i < entry->entity_count; i++)
+        out->entity[out->entity_count++] = (struct alter_client_quotas_response_entry_entity){
+            entry->entity[i].entity_type, entry->entity[i].entity_name};
     return 0;
 }
 

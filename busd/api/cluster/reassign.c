@@ -447,8 +447,9 @@ list_topic(
                 return -BUS_ERR_NO_MEMORY;
         }
 
-        out->partitions[out->partitions_count].partition_index = index;
-        int rc = describe_reassignment(r, partition, &out->partitions[out->partitions_count++]);
+        auto entry = &out->partitions[out->partitions_count++];
+        entry->partition_index = index;
+        int rc = describe_reassignment(r, partition, entry);
         if (rc < 0)
             return rc;
     }

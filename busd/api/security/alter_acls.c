@@ -91,9 +91,9 @@ finish_creation(struct api_request *r, int32_t index, int rc, const struct metad
         trace_acl_change(r, "added", &delta->acl->binding);
     if (rc == -BUS_ERR_DUPLICATE_RESOURCE) /* another request has created it first */
         rc = 0;
+    out->results_count++;
     out->results[index].error_code = request_error_code(r, rc);
     out->results[index].error_message = rc < 0 ? request_error_text(r) : NULL;
-    out->results_count++;
     return 0;
 }
 
@@ -224,9 +224,9 @@ finish_deletion(struct api_request *r, int32_t index, int rc, const struct metad
         return PROPOSAL_AGAIN;
     }
 
+    out->filter_results_count++;
     out->filter_results[index].error_code = code;
     out->filter_results[index].error_message = message;
-    out->filter_results_count++;
     deletion->begun = false;
     return 0;
 }

@@ -117,7 +117,7 @@ consumer_classic_subscription(
     const struct consumer_interest *interest = &member->subscription->interest;
     int32_t count = consumer_interest_count(interest);
     struct consumer_protocol_subscription subscription = {
-        .topics = arena_array(arena, (size_t)count, sizeof(char *))};
+        .topics = arena_array(arena, (size_t)count, sizeof(char *)), .topics_count = count};
     if (!subscription.topics)
         return -BUS_ERR_NO_MEMORY;
 

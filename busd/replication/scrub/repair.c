@@ -111,11 +111,12 @@ add_open_txns(struct log *log, struct peer_repair_response *response)
     size_t count = 0, capacity = 0;
     int rc = log_summarize_txns(log, &summary);
     const struct open_txn *txn = open_txns_first(&summary.open);
-    for (; txn && ARRAY_RESERVE(response->open_txns, capacity, count + 1);
-         txn = open_txns_next(txn))
-        response->open_txns[count++] = (struct peer_repair_response_open_txn){
+    struct peer_repair_response_open_txn *found = nullptr;
+    for (; txn && ARRAY_RESERVE(found, capacity, count + 1); txn = open_txns_next(txn))
+        found[count++] = (struct peer_repair_response_open_txn){
             .producer_id = txn->producer_id, .first_offset = txn->first_offset};
 
+    response->open_txns = found;
     if (rc == 0 && !txn) {
         response->log_end_offset = summary.end_offset;
         response->open_txns_count = (int32_t)count;
