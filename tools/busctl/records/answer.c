@@ -91,7 +91,7 @@ parse_details(const json_t *object, bool needs_value, struct answer *answer)
 
     const json_t *delay = get_field(object, "delay");
     double delay_s = json_number_value(delay);
-    if (delay && (!json_is_number(delay) || delay_s < 0 || delay_s > DELAY_S_MAX))
+    if (delay && (!json_is_number(delay) || delay_s < 0 || delay_s > (double)DELAY_S_MAX))
         return err_set(BUS_ERR_INVALID_FORMAT, "\"delay\" must be a number of seconds from 0 to %d",
             DELAY_S_MAX);
     if (delay_s > 0)
