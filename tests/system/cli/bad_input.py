@@ -9,6 +9,7 @@ import socket
 import struct
 
 import harness
+import kafka_wire
 import pytest
 
 FAILURE, USAGE, CONFIGURATION = 1, 2, 78
@@ -181,10 +182,8 @@ class RawConnection:
 
 def attach(topic, layout):
     """Sends an AttachPartition request. Returns the error code and message."""
-    name = topic.encode()
-    body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, layout) + b"\0"
     with RawConnection() as raw:
-        response = raw.request(1000, body)
+        response = raw.request(1000, kafka_wire.attach(topic, 1, layout))
     # The response: correlation id, no tagged fields, error code, compact string.
     correlation, tags, code = struct.unpack_from(">ibh", response)
     assert (correlation, tags) == (7, 0), response
@@ -231,8 +230,7 @@ def test_garbage():
             rest = raw.receive(1 << 20)
             assert len(rest) < 1000, (what, rest[:100])
     with other:
-        name = b"kept"
-        body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, 1, 1) + b"\0"
+        body = kafka_wire.attach("kept", 1)
         assert other.request(1000, body), "an unrelated connection was closed too"
     bus.busd.wait_for_line(r"closing connection: frame of \d+ bytes exceeds the limit of 67108864")
 

@@ -8,6 +8,7 @@ import socket
 import struct
 
 import harness
+import kafka_wire
 
 ATTACH, READ = 1000, 1
 LIMIT = 64
@@ -21,9 +22,8 @@ LAYOUT = int(
 
 def attach(topic, correlation):
     """Returns an AttachPartition frame for reading partition 0."""
-    name = topic.encode()
     header = struct.pack(">hhih", ATTACH, 0, correlation, 1) + b"x\0"
-    body = bytes([len(name) + 1]) + name + struct.pack(">ibi", 0, READ, LAYOUT) + b"\0"
+    body = kafka_wire.attach(topic, READ, LAYOUT)
     return struct.pack(">i", len(header) + len(body)) + header + body
 
 

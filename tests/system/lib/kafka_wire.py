@@ -87,6 +87,12 @@ def _seal(records, count, producer=(-1, -1, -1), codec=0, timestamp=1000):
     return struct.pack(">qiibI", 0, 9 + len(tail), -1, 2, crc32c(tail)) + tail
 
 
+def attach(topic, access, layout=1):
+    """Returns the fields of an AttachPartition request for partition 0, with the tag KnowsSolo."""
+    name = bytes([len(topic) + 1]) + topic.encode()
+    return name + struct.pack(">ibi", 0, access, layout) + bytes([1, 9, 1, 1])
+
+
 def produce(topic, records, acks=-1, partition=0):
     """Returns the body of a Produce v3 request."""
     body = struct.pack(">hhii", -1, acks, 30000, 1) + text(topic)

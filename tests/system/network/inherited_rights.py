@@ -7,7 +7,6 @@ mine*, and may create any topic."""
 import contextlib
 import os
 import socket
-import struct
 import sys
 
 import harness
@@ -389,7 +388,7 @@ def open_segment(w, topic):
     """Returns the active segment of a topic, as the writer gets it for reading."""
     share.send(w.admin, topic, b"public")
     with w.connect(WRITER) as client:
-        body = bytes([0, len(topic) + 1]) + topic.encode() + struct.pack(">ibib", 0, 1, 1, 0)
+        body = b"\0" + kafka_wire.attach(topic, 1)
         client.link.sendall(kafka_wire.Client.frame(ATTACH_PARTITION, 0, body))
         _, fds, _, _ = socket.recv_fds(client.link, 4096, 16)
     segment = os.fdopen(fds.pop(2), "rb")

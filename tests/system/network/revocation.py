@@ -5,7 +5,6 @@ import contextlib
 import os
 import shutil
 import socket
-import struct
 
 import harness
 import kafka_wire as wire
@@ -27,7 +26,7 @@ def attach_as_nobody(bus, access):
             client.connect(str(bus.socket))
         finally:
             os.seteuid(0)
-        body = b"\0\2t" + struct.pack(">ibi", 0, access, 1) + b"\0"
+        body = b"\0" + wire.attach("t", access)
         client.sendall(wire.Client.frame(ATTACH_PARTITION, 0, body))
         _, fds, _, _ = socket.recv_fds(client, 4096, 16)
     segment = os.fdopen(fds.pop(2 if access == READ else 4), "rb")

@@ -352,7 +352,7 @@ test_fds(void)
     conn_response_free(&response);
     fd_close(fd);
 
-    /* None at all arrive if the socket of an older busd is forwarded. A retry cannot help then. */
+    /* None at all arrive if busd does not see that the socket is forwarded. No retry helps. */
     sent_fd_count = 0;
     fake.hook = missing_fds;
     CU_ASSERT_EQUAL(call_attach(&response), -BUS_ERR_UNSUPPORTED_VERSION);

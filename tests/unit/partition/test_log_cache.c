@@ -63,7 +63,8 @@ attach_to(int32_t partition)
     struct attach_partition_request request = {.topic_name = "t",
         .partition = partition,
         .access = 1,
-        .layout_version = SHM_LAYOUT_VERSION};
+        .layout_version = SHM_LAYOUT_VERSION,
+        .knows_solo = true};
     const struct attach_partition_response *response =
         api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &request);
     return response->error_code;

@@ -750,7 +750,7 @@ hold_lock(void *context)
     return NULL;
 }
 
-/* A writer with an older libbus takes the bias for a holder, and reports a stall. */
+/* A writer without membarrier() takes the bias for a holder, and reports a stall. */
 static void
 test_stall_ends_a_bias(void)
 {

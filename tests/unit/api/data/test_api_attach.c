@@ -42,7 +42,8 @@ attach_to(int client, const char *topic, int32_t partition, int8_t access)
     struct attach_partition_request request = {.topic_name = topic,
         .partition = partition,
         .access = access,
-        .layout_version = SHM_LAYOUT_VERSION};
+        .layout_version = SHM_LAYOUT_VERSION,
+        .knows_solo = true};
     const struct attach_partition_response *response =
         api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
     CU_ASSERT_EQUAL(response->error_code != 0, response->error_message != NULL);
@@ -114,15 +115,22 @@ test_other_pids(void)
     set_up(NULL);
     f.clients[0].session.same_pid_namespace = false;
 
-    const struct attach_partition_response *response = attach_to(0, "t", 0, WRITE);
+    struct attach_partition_request declining = {.topic_name = "t",
+        .access = WRITE,
+        .layout_version = SHM_LAYOUT_VERSION,
+        .knows_solo = true,
+        .declines = true};
+    const struct attach_partition_response *response =
+        api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &declining);
     CU_ASSERT_EQUAL(response->error_code, 0);
     CU_ASSERT_EQUAL(response->access, NONE);
     CU_ASSERT_TRUE(response->via_broker);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
 
-    response = attach_to(0, "t", 0, READ);
-    CU_ASSERT_EQUAL(response->access, READ);
-    CU_ASSERT_TRUE(response->via_broker);
+    CU_ASSERT_EQUAL(attach_to(0, "t", 0, READ)->access, READ);
+    response = attach_to(0, "t", 0, WRITE);
+    CU_ASSERT_EQUAL(response->access, WRITE);
+    CU_ASSERT_TRUE(response->is_foreign);
     tear_down();
 }
 
@@ -162,8 +170,17 @@ test_rejects(void)
     CU_ASSERT_EQUAL(attach_to(0, "t", -1, READ)->error_code, BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
     CU_ASSERT_EQUAL(attach_to(0, "t", 0, 3)->error_code, BUS_ERR_INVALID_REQUEST);
 
-    struct attach_partition_request old = {
-        .topic_name = "t", .access = READ, .layout_version = SHM_LAYOUT_VERSION + 1};
+    struct attach_partition_request old = {.topic_name = "t",
+        .access = READ,
+        .layout_version = SHM_LAYOUT_VERSION + 1,
+        .knows_solo = true};
+    response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
+    CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
+    CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
+
+    /* A client without KnowsSolo would trust the files of a sole writer. */
+    old.layout_version = SHM_LAYOUT_VERSION;
+    old.knows_solo = false;
     response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
@@ -607,7 +624,7 @@ static const struct unit_case cases[] = {
     {"a direct writer gets writable fds", test_writes},
     {"a reader cannot write to the log", test_reads},
     {"a writer without direct access is sent via the broker", test_via_broker},
-    {"a writer in another PID namespace is sent via the broker", test_other_pids},
+    {"a writer in another PID namespace is foreign, or goes via the broker", test_other_pids},
     {"a rejection names the topic and the user", test_rejects},
     {"attachments are charged to the session", test_quota},
     {"one detach ends a repeated attachment", test_detaches},

@@ -187,6 +187,8 @@ fill_value(const struct field *field, int16_t version, const struct probe *probe
         *(int32_t *)out = 1 << 20;
     else if (strcmp(field->name, "layout_version") == 0)
         memcpy(out, &(int32_t){SHM_LAYOUT_VERSION}, field->type == FIELD_I32 ? 4 : 2);
+    else if (strcmp(field->name, "knows_solo") == 0)
+        *(bool *)out = true;
 }
 
 static void
@@ -513,7 +515,7 @@ static int16_t
 attach_reader(const char *topic)
 {
     struct attach_partition_request request = {
-        .topic_name = topic, .access = 1, .layout_version = SHM_LAYOUT_VERSION};
+        .topic_name = topic, .access = 1, .layout_version = SHM_LAYOUT_VERSION, .knows_solo = true};
     const struct attach_partition_response *response =
         call(OUTSIDER, API_ATTACH_PARTITION, 0, &request);
     return response->error_code;

@@ -691,8 +691,10 @@ test_hidden_group(void)
 static const struct attach_partition_response *
 attach(int client, int8_t access)
 {
-    struct attach_partition_request request = {
-        .topic_name = "t", .access = access, .layout_version = SHM_LAYOUT_VERSION};
+    struct attach_partition_request request = {.topic_name = "t",
+        .access = access,
+        .layout_version = SHM_LAYOUT_VERSION,
+        .knows_solo = true};
     return api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
 }
 
