@@ -437,17 +437,6 @@ consumer_check_topics(struct consumer_group *group, int64_t time_ms)
     group->topics_version = version;
 }
 
-bool
-consumer_is_up_to_date(struct consumer_member *member, int64_t now_ms)
-{
-    struct consumer_group *group = member->group;
-    uint64_t version = group->version;
-    consumer_check_topics(group, groups_time(group->groups, now_ms));
-    if (group->version != version)
-        consumer_finish(group);
-    return group->assign_ms == INT64_MAX && !must_revoke(member);
-}
-
 void
 consumer_remove(struct consumer_member *member, int64_t time_ms)
 {
