@@ -7,10 +7,12 @@ import signal
 import struct
 
 import cluster
+import cluster_load
 import group_member
 import harness
 import kafka_wire
 import pytest
+import wire_member
 from group_member import Member, mirror, poll_until, poll_until_error, send
 
 SETTINGS = {
@@ -73,6 +75,24 @@ def end(*members):
 def brokers():
     with cluster.Cluster(3, settings=SETTINGS) as shared:
         yield shared
+
+
+def test_unknown_partition(brokers):
+    """A partition that the coordinator does not know counts as added only while the group has a
+    classic member, which may have it from newer metadata."""
+    leader, _, _ = create(brokers, "small", 1)
+    leader.busctl("group", "reset", "--execute", "early", "small", "--to", "end")
+    node = cluster_load.call(leader, "FindCoordinator", 0, Key="early")["NodeId"]
+    coordinator = brokers.node(node)
+
+    member = wire_member.Member(coordinator, "classic", "early", "small")
+    member.start_join()
+    assert member.read_join()[0] == 0
+    member.send_sync({member.id: "all"})
+    assert member.read_sync() == 0 and member.committed(1) == 0
+
+    left = cluster_load.call(coordinator, "LeaveGroup", 0, GroupId="early", MemberId=member.id)
+    assert left["ErrorCode"] == 0 and member.committed(1) == -1
 
 
 def test_same_records(brokers):

@@ -151,9 +151,9 @@ class Member:
         response.number("i")
         return response.number("h")
 
-    def committed(self):
-        body = text(self.group) + struct.pack(">i", 1) + text(self.topic) + struct.pack(">ii", 1, 0)
-        response = self.request(FETCH, 5, body)
+    def committed(self, partition=0):
+        body = text(self.group) + struct.pack(">i", 1) + text(self.topic)
+        response = self.request(FETCH, 5, body + struct.pack(">ii", 1, partition))
         response.number("i"), response.number("i"), response.text(), response.number("i")
         response.number("i")
         offset, _, self.metadata = response.number("q"), response.number("i"), response.text()
