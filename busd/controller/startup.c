@@ -23,10 +23,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-enum {
-    RESTORE_EPOCH_ORIGIN_S = 1700000000, /* the Unix time that stands for leader epoch 0 */
-    RESTORE_EPOCH_MAX = 1900000000,      /* in 2084; leaves room for elections and reboots */
-};
+enum { RESTORE_EPOCH_ORIGIN_S = 1700000000 }; /* the Unix time that stands for leader epoch 0 */
 
 bool
 controller_is_member(const struct controller *controller)
@@ -66,7 +63,12 @@ raise_restored_epochs(struct metadata_image *image)
     int64_t now_ms = clock_wall_ms(), second = now_ms / 1000 + 1;
     backoff_sleep((second * 1000 - now_ms) * NS_PER_MS, INT64_MAX);
 
-    int64_t epoch = min_i64(second - RESTORE_EPOCH_ORIGIN_S, RESTORE_EPOCH_MAX);
+    int64_t epoch = min_i64(second - RESTORE_EPOCH_ORIGIN_S, FIRST_LEADER_EPOCH_MAX);
+
+    /* The same holds for a topic that the backup lacks, once it is created again. */
+    if (image->version >= METADATA_VERSION_FIRST_LEADER_EPOCH && image->first_leader_epoch < epoch)
+        image->first_leader_epoch = (int32_t)epoch;
+
     for (size_t i = 0; i < image->topic_count; i++) {
         struct topic_image *topic = image_topic_at(image, i);
         for (int32_t j = 0; j < topic->partition_count; j++) {
@@ -82,12 +84,13 @@ static int
 bootstrap(struct controller *controller, struct metadata_log *log)
 {
     struct raft_member self = {controller->store.raft_id, controller_node_id(controller), true};
+    bool is_new = controller->image.node_count == 0;
     int rc = image_find_node(&controller->image, self.node) ? 0 : add_local_node(controller);
 
     /* On the first start, also of a restored bus, save the image before the log is created. If busd
      * stops in between, the next start finds the log missing, and creates it from that image. */
     if (rc == 0 && controller->applied_index == 0) {
-        if (controller->image.topic_count > 0) /* only a restored bus begins with topics */
+        if (!is_new) /* only a restored bus begins with a broker */
             raise_restored_epochs(&controller->image);
         controller->applied_index = 1;
         controller->store.is_all_changed = true;

@@ -158,6 +158,9 @@ struct admission {
     int32_t recovery_epoch;
 };
 
+/** The highest leader epoch in which a partition starts. Leaves room for elections and reboots. */
+constexpr int32_t FIRST_LEADER_EPOCH_MAX = 1900000000;
+
 struct metadata_image {
     struct topic_image **by_name; /* owned; sorted by name */
     struct topic_image **by_id;   /* the same topics, sorted by id */
@@ -170,6 +173,10 @@ struct metadata_image {
     size_t node_count, node_capacity;
     int64_t partition_total; /* sum over all topics */
     int32_t version;         /* metadata.version; it never falls */
+    /* The leader epoch of new partitions, which is above that of every deleted one. Clients
+     * remember epochs by the topic's name, and librdkafka ignores metadata with a lower one, and
+     * keeps its position with an equal one. It is 0 in metadata.version 1. */
+    int32_t first_leader_epoch;
     struct admission admission;
     struct settings cluster_settings; /* the dynamic settings of all brokers */
     /* The parent of cluster_settings. From the first invitation on, it replaces the shared settings
@@ -321,6 +328,7 @@ struct metadata_delta {
     bool removes_node;           /* `node` leaves the image */
     struct admission *admission; /* owned; the new state, if it changes */
     int32_t version;             /* the new metadata.version, or 0 */
+    int32_t first_leader_epoch;  /* the new one of the image, or 0 */
     bool changes_rights;         /* the record raises rights_epoch */
     bool changes_settings;       /* the next two members replace those of the image */
     struct settings settings;    /* the new cluster_settings */

@@ -26,6 +26,7 @@ enum entry_kind {
     ENTRY_ACL = 'a',            /* followed by the ACL id */
     ENTRY_NODE_SETTINGS = 'b',  /* followed by the node id in decimal */
     ENTRY_SHARED_STATIC = 'c',  /* absent while it has no value */
+    ENTRY_FIRST_EPOCH = 'd',    /* the first leader epoch; absent while that is 0 */
     ENTRY_RIGHTS = 'e',         /* the rights epoch; absent while that is 0 */
     ENTRY_NODE_STATIC = 'f',    /* followed by the node id in decimal */
     ENTRY_GROUP_SETTINGS = 'g', /* followed by the group id */
@@ -308,6 +309,15 @@ emit_rights_epoch(struct encoder *e, int64_t epoch)
 }
 
 static void
+emit_first_leader_epoch(struct encoder *e, int32_t epoch)
+{
+    if (epoch == 0)
+        return;
+    pack_i32(begin(e), epoch);
+    emit(e, ENTRY_FIRST_EPOCH, NULL, 0);
+}
+
+static void
 emit_version(struct encoder *e, int32_t version)
 {
     if (version <= METADATA_VERSION_FIRST)
@@ -359,6 +369,7 @@ image_encode_delta(const struct metadata_delta *delta, image_entry_visitor *each
         emit_user(&e, delta->user, delta->type == METADATA_USER_SET);
 
     emit_version(&e, delta->version);
+    emit_first_leader_epoch(&e, delta->first_leader_epoch);
     return finish(&e);
 }
 
@@ -371,6 +382,7 @@ image_encode(const struct metadata_image *image, image_entry_visitor *each, void
     emit_version(&e, image->version);
     emit_admission(&e, &image->admission);
     emit_rights_epoch(&e, image->rights_epoch);
+    emit_first_leader_epoch(&e, image->first_leader_epoch);
 
     emit_settings(&e, &image->cluster_settings);
     if (!settings_is_empty(&image->shared_static))
@@ -770,6 +782,16 @@ load_rights_epoch(struct metadata_image *image, struct unpack *in)
     return 0;
 }
 
+[[nodiscard]] static int
+load_first_leader_epoch(struct metadata_image *image, struct unpack *in)
+{
+    int32_t epoch = unpack_i32(in);
+    if (in->bad || epoch < 1 || epoch > FIRST_LEADER_EPOCH_MAX)
+        return err_set(BUS_ERR_CORRUPT_MESSAGE, "corrupt entry for the first leader epoch");
+    image->first_leader_epoch = epoch;
+    return 0;
+}
+
 static int
 load_acl(struct metadata_image *image, const struct image_entry *entry, struct unpack *in,
     struct arena *arena)
@@ -835,6 +857,8 @@ load_entry(struct metadata_image *image, const struct image_entry *entry, struct
         return load_boot(image, in);
     case ENTRY_RIGHTS:
         return load_rights_epoch(image, in);
+    case ENTRY_FIRST_EPOCH:
+        return load_first_leader_epoch(image, in);
     case ENTRY_ACL:
         return load_acl(image, entry, in, arena);
     case ENTRY_USER:

@@ -53,7 +53,8 @@ enum metadata_record_type {
  */
 enum {
     METADATA_VERSION_FIRST = 1,
-    METADATA_VERSION_NEWEST = 1,
+    METADATA_VERSION_FIRST_LEADER_EPOCH = 2, /* adds metadata_image.first_leader_epoch */
+    METADATA_VERSION_NEWEST = 2,
 };
 
 enum {

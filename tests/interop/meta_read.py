@@ -137,7 +137,7 @@ def test_log(stored):
     assert stored.meta.rows[b"x"] == {"applied": state["last"], "raft id": 1}, state
     assert state["first"] == 2 and snapshot["index"] == snapshot["term"] == 1, (state, snapshot)
     assert snapshot["members"] == [{"raft id": 1, "node": node["node"], "voter": 1}], snapshot
-    assert sorted(key[:1] for key in snapshot["rows"]) == [b"i", b"n", b"s"], snapshot
+    assert sorted(key[:1] for key in snapshot["rows"]) == [b"V", b"i", b"n", b"s"], snapshot
     actual = [(row["type"], row["name"]) for row in stored.records]
     assert (
         (CREATE, "t") in actual and (DELETE, None) in actual and (REGISTER, None) in actual
@@ -172,6 +172,7 @@ def test_rows(stored):
     assert (row["raft id"], row["fenced"], row["host"], row["port"]) == (1, 0, "", 0), row
     assert stored.meta.rows[b"l"] == {"boot": row["boot"], "boots": 0} and any(row["boot"]), row
     assert stored.meta.rows[b"e"] > 0
+    assert (stored.meta.rows[b"V"], stored.meta.rows[b"d"]) == (2, 1)
 
 
 def test_acls(stored):

@@ -204,7 +204,7 @@ def state_entry(key, f):
         }
     if key == b"e":
         return f.number("q")
-    if key == b"V":
+    if key in (b"V", b"d"):
         return f.number("i")
     if key == b"l":
         return {"boot": f.uuid(), "boots": f.number("i")}

@@ -48,7 +48,7 @@ def test_api_versions(bus):
             {
                 "ErrorCode": 0,
                 **since(version, 1, ThrottleTimeMs=0),
-                **since(version, 3, FinalizedFeaturesEpoch=1, FinalizedFeatures=finalized),
+                **since(version, 3, FinalizedFeaturesEpoch=2, FinalizedFeatures=finalized),
                 **since(version, 4, SupportedFeatures=supported),
                 **own,
             },

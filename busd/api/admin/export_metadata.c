@@ -154,6 +154,7 @@ export_image(struct api_request *r, struct buf *entries)
     struct metadata_image image = {.nodes = &node,
         .node_count = 1,
         .version = from->version,
+        .first_leader_epoch = from->first_leader_epoch,
         .admission.last_raft_id = node.raft_id,
         .group_settings = from->group_settings,
         .shared_static.table = &setting_table_broker,

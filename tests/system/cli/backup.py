@@ -6,6 +6,8 @@ import os
 import re
 import shutil
 import signal
+import struct
+import time
 
 import cluster_load
 import harness
@@ -362,6 +364,41 @@ def test_deleted_topic():
         new.start()
         assert [row["topic"] for row in new.json("topic", "list")] == ["kept"]
         assert records(new, "kept") == records(bus, "kept") != []
+
+
+def test_recreated_topic():
+    """A topic that is created again has a higher leader epoch, also after a crash or a restore."""
+
+    def create(host):
+        host.busctl("topic", "create", "t")
+        return host.partitions("t")[0]["leader_epoch"]
+
+    with harness.Bus() as bus:
+        bus.start()
+        epochs = []
+        for ends in None, bus.stop, bus.kill:
+            epochs.append(create(bus))
+            bus.busctl("topic", "delete", "t")
+            if ends:
+                ends()
+                bus.start()
+        bus.busctl("backup", bus.directory / "backup")
+        epochs.append(create(bus))
+        assert epochs == [0, 1, 2, 3]
+
+        def create_after_restore(seconds_behind):
+            with harness.Bus() as new:
+                new.busctl("restore", bus.directory / "backup", new.data)
+                clock = new.directory / "clock"
+                clock.write_bytes(struct.pack("=q", -seconds_behind))
+                env = new.environment(extra={"LD_PRELOAD": str(harness.SHIM)})
+                env["ASAN_OPTIONS"] = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
+                new.start(env={**env, "SHMBUS_WALL": str(clock)})
+                return create(new)
+
+        # The backup has no topic, and only the clock can exceed the epochs that came after it.
+        assert create_after_restore(0) > 3
+        assert create_after_restore(int(time.time()) - 86400) == 3
 
 
 def flip_word(path, word):

@@ -377,6 +377,7 @@ def test_invalid_direct_batch(brokers):
     a, b, c = ordered(brokers)
     with Topic(brokers, "invalid", [c, a], min_insync_replicas=2) as t:
         t.produce(c, batch(b"valid"))
+        expected = [t.state(c)["LeaderEpoch"]] * 3
         a.stop()
         c.busctl("produce", "--acks", "1", t.name, stdin="invalid")
         # A direct writer can stamp any epoch, which the CRC does not cover.
@@ -395,8 +396,8 @@ def test_invalid_direct_batch(brokers):
             stored = cluster_load.stored_batches(broker, t.name, 0)
             return [int.from_bytes(raw[12:16], "big") for _, raw in stored]
 
-        assert epochs(a) == [0, 0, 0], epochs(a)
-        harness.until(lambda: epochs(c) == [0, 0, 0], "the repair of the leader's batch")
+        assert epochs(a) == expected, epochs(a)
+        harness.until(lambda: epochs(c) == expected, "the repair of the leader's batch")
 
 
 def test_full_follower(brokers):

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tests a rolling upgrade under load, to a busd that has a second metadata.version,
+"""Tests a rolling upgrade under load, to a busd that has a further metadata.version,
 and a backup of the same cluster."""
 
 import cluster
@@ -9,7 +9,7 @@ import pytest
 
 LIMIT = "metadata.version.max"
 THIS, NEXT = harness.Bus.daemon, harness.BUILD / "tests/system/versions/busd_next"
-NEWEST = 2
+CURRENT, NEWEST = 2, 3
 RAISED = f"raised to {NEWEST}"
 TOPIC = cluster_load.TOPIC
 LOADING, NOT_AVAILABLE, NOT_COORDINATOR, UNKNOWN_MEMBER_ID = 14, 15, 16, 25
@@ -53,13 +53,13 @@ def restart(load, broker, program):
 def test_mixed(brokers, load):
     """Versions can be mixed, and a broker can go back."""
     a, b, c = brokers
-    assert versions(a) == (1, [1, 1, 1])
+    assert versions(a) == (CURRENT, [CURRENT] * 3)
     restart(load, a, NEXT)
-    assert versions(b) == (1, [NEWEST, 1, 1])
+    assert versions(b) == (CURRENT, [NEWEST, CURRENT, CURRENT])
     fails(a, f"broker 2 does not support metadata.version {NEWEST}", "cluster", "upgrade")
     a.busctl("topic", "create", "old", "-r", 2, "-c", "retention.ms=1h")
     restart(load, a, THIS)
-    assert versions(b) == (1, [1, 1, 1])
+    assert versions(b) == (CURRENT, [CURRENT] * 3)
     restart(load, a, NEXT)
 
 
@@ -70,7 +70,7 @@ def test_rolling(brokers, load):
     restart(load, b, NEXT)
     load.down.add(c)
     c.stop()
-    brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
+    brokers.until(lambda: versions(a) == (CURRENT, [NEWEST, NEWEST, None]), "broker 3 to be down")
     fails(a, "broker 3 is down", "cluster", "upgrade")
     c.daemon = NEXT
     c.start()
@@ -139,12 +139,12 @@ def test_too_old(brokers):
     c.launch("--set", f"{LIMIT}=1")
     assert c.busd.wait() == 78 and "cannot be lowered" in c.busd.err(), c.busd.tail()
     c.daemon = THIS
-    harness.expect_failure(c.run(*c.command()), 1, "metadata.version 2; start a newer busd")
+    harness.expect_failure(c.run(*c.command()), 1, f"version {NEWEST}; start a newer busd")
     new = brokers.prepare()
     new.token = new.directory / "token"
     new.token.write_text(brokers.node(1).busctl("cluster", "invite").stdout)
     new.launch()
-    assert new.busd.wait() != 0 and "supports only 1" in new.busd.err(), new.busd.tail()
+    assert new.busd.wait() != 0 and f"supports only {CURRENT}" in new.busd.err(), new.busd.tail()
 
 
 def test_forced():
@@ -158,7 +158,9 @@ def test_forced():
             brokers.wait_healthy()
         fails(a, "broker 3 does not support", "cluster", "upgrade", "--force")
         assert c.stop() == 0, c.busd.tail()
-        brokers.until(lambda: versions(a) == (1, [NEWEST, NEWEST, None]), "broker 3 to be down")
+        brokers.until(
+            lambda: versions(a) == (CURRENT, [NEWEST, NEWEST, None]), "broker 3 to be down"
+        )
         assert a.json("cluster", "upgrade", "--force") == [{"metadata_version": NEWEST}]
         c.launch()
         assert c.busd.wait() == 1 and "start a newer busd" in c.busd.err(), c.busd.tail()

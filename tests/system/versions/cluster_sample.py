@@ -106,6 +106,9 @@ def test_opens_cluster(name, tmp_path):
 
         expect_contents(broker, env)
         assert read_one(broker, env, (tmp_path / "position").read_text())[0] == "b"
+
+        assert broker.json("cluster", "upgrade", env=env) == [{"metadata_version": 2}]
+        release_sample.expect_higher_epoch(list(brokers), "events", env)
         assert "corrupt" not in brokers.logs(), brokers.logs()
 
 
@@ -119,3 +122,4 @@ def test_restores_backup(name, tmp_path):
         bus.busctl("restore", tmp_path / "backup", bus.data, env=env)
         bus.start(env=env)
         expect_contents(bus, env)
+        release_sample.expect_higher_epoch([bus], "events", env)

@@ -170,10 +170,17 @@ def opens(archive, program, new_formats=False):
         assert words("consume", "-c", 2, "ledger") == ["committed", "new"]
         stop()
 
+        if program == THIS:  # without the limit, it raises metadata.version
+            assert b"V" not in tables(bus)["rows"]
+            del bus.settings["metadata.version.max"]
+            start(THIS)
+            release_sample.expect_higher_epoch([bus], "events", env)
+            stop()
+
 
 @pytest.mark.parametrize("name", [archive.name for archive in ARCHIVES])
 def test_opens_release(name):
-    """busd opens {name}."""
+    """busd opens {name}, and then raises its metadata.version."""
     opens(release_sample.DIRECTORY / name, THIS)
 
 

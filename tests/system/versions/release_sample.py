@@ -58,3 +58,19 @@ def expect_jobs_and_table(bus, env):
     assert [(row["key"], row["value"]) for row in rows("table", "list", "robots")] == [
         ("arm", "idle")
     ]
+
+
+def expect_higher_epoch(brokers, topic, env):
+    """Deletes a topic and creates it again. Each broker must then report a higher leader epoch."""
+
+    def describe(broker):
+        (row,) = broker.json("topic", "describe", topic, env=env)
+        return row["partitions"][0]["leader_epoch"]
+
+    old = max(map(describe, brokers))
+    assert old > 0
+    brokers[0].busctl("topic", "delete", "--yes", topic, env=env)
+    brokers[0].busctl("topic", "create", topic, env=env)
+    for broker in brokers:
+        broker.busctl("produce", topic, stdin="again\n", env=env)
+        assert describe(broker) > old

@@ -394,10 +394,90 @@ test_boots(void)
     image_fini(&image);
 }
 
-static int
-keep_entry(void *context, const struct image_entry *entry)
+static struct partition_info *
+partitions_of(const struct metadata_image *image, const char *name)
 {
-    *(struct image_entry *)context = *entry;
+    return image_find_topic(image, name)->partitions;
+}
+
+static void
+delete_topic(struct metadata_image *image, unsigned number)
+{
+    const struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(number)};
+    CU_ASSERT_EQUAL_FATAL(apply(image, &record), 0);
+}
+
+static void
+test_first_leader_epoch(void)
+{
+    struct metadata_image image, copy;
+    init_with_node(&image);
+    image_init(&copy, NULL);
+    CU_ASSERT_FATAL(create(&image, "a", 1, 3) == 0 && create(&image, "b", 2, 1) == 0);
+    partitions_of(&image, "a")[1].leader_epoch = 7;
+
+    /* The deletion stores the epoch, and a later one with a lower epoch leaves it. */
+    apply_and_load(
+        &image, &copy, &(struct metadata_record){.type = METADATA_TOPIC_DELETE, .id = id_of(1)});
+    CU_ASSERT_EQUAL(copy.first_leader_epoch, 8);
+    delete_topic(&image, 2);
+    CU_ASSERT_EQUAL_FATAL(create(&image, "a", 3, 1), 0);
+    CU_ASSERT_EQUAL(partitions_of(&image, "a")[0].leader_epoch, 8);
+
+    const struct metadata_record growth = {
+        .type = METADATA_TOPIC_ADD_PARTITIONS, .id = id_of(3), .topic.partition_count = 2};
+    CU_ASSERT_EQUAL_FATAL(apply(&image, &growth), 0);
+    CU_ASSERT_EQUAL(partitions_of(&image, "a")[1].leader_epoch, 8);
+
+    /* However many topics are deleted, the image can be loaded again. */
+    partitions_of(&image, "a")[0].leader_epoch = INT32_MAX - CLUSTER_BOOTS_MAX;
+    delete_topic(&image, 3);
+    CU_ASSERT_EQUAL_FATAL(create(&image, "a", 4, 1), 0);
+    image_fini(&copy);
+    image_init(&copy, NULL);
+    CU_ASSERT_EQUAL_FATAL(image_encode(&image, load_entry, &copy), 0);
+    CU_ASSERT_EQUAL(copy.first_leader_epoch, FIRST_LEADER_EPOCH_MAX);
+    CU_ASSERT_EQUAL(partitions_of(&copy, "a")[0].leader_epoch, FIRST_LEADER_EPOCH_MAX);
+    image_fini(&copy);
+    image_fini(&image);
+}
+
+/** Returns the epoch of a new partition after an upgrade from version 1. */
+static int32_t
+first_epoch_after_upgrade(int32_t boots, int32_t remaining_epoch)
+{
+    struct metadata_image image;
+    init_with_node(&image);
+    image.version = 1;
+    image.nodes[0].boots = boots;
+
+    /* Version 1 must give the same result as a broker that knows no other. */
+    CU_ASSERT_EQUAL_FATAL(create(&image, "a", 1, 1), 0);
+    delete_topic(&image, 1);
+    CU_ASSERT_EQUAL_FATAL(create(&image, "a", 2, 1), 0);
+    CU_ASSERT_EQUAL(partitions_of(&image, "a")[0].leader_epoch, 0);
+    partitions_of(&image, "a")[0].leader_epoch = remaining_epoch;
+
+    const struct metadata_record upgrade = {.type = METADATA_UPGRADE, .upgrade.version = 2};
+    CU_ASSERT_FATAL(apply(&image, &upgrade) == 0 && create(&image, "b", 3, 1) == 0);
+    int32_t epoch = partitions_of(&image, "b")[0].leader_epoch;
+    image_fini(&image);
+    return epoch;
+}
+
+static void
+test_first_leader_epoch_of_version_1(void)
+{
+    CU_ASSERT_EQUAL(first_epoch_after_upgrade(0, 0), 1);
+    CU_ASSERT_EQUAL(first_epoch_after_upgrade(4, 2), 5);
+    CU_ASSERT_EQUAL(first_epoch_after_upgrade(4, 9), 10);
+}
+
+static int
+keep_topic_entry(void *context, const struct image_entry *entry)
+{
+    if (entry->key[0] == 't')
+        *(struct image_entry *)context = *entry;
     return 0;
 }
 
@@ -412,7 +492,7 @@ test_deletion_entry(void)
 
     struct metadata_record record = {.type = METADATA_TOPIC_DELETE, .id = id_of(1)};
     CU_ASSERT_EQUAL_FATAL(image_prepare(&image, &record, &delta), 0);
-    CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, keep_entry, &entry), 0);
+    CU_ASSERT_EQUAL_FATAL(image_encode_delta(&delta, keep_topic_entry, &entry), 0);
     CU_ASSERT_EQUAL(entry.value_bytes, 0);
     CU_ASSERT_EQUAL(entry.key_bytes, 17);
 
@@ -522,6 +602,8 @@ static const struct unit_case cases[] = {
     {"broker settings and nodes are applied", test_broker_and_nodes},
     {"stored entries reproduce the image", test_entries},
     {"leader epochs increase with each reboot", test_boots},
+    {"a new partition starts above the epochs of deleted ones", test_first_leader_epoch},
+    {"version 1 starts at epoch 0, and its upgrade above", test_first_leader_epoch_of_version_1},
     {"a deletion removes its entry, and newer formats are rejected", test_deletion_entry},
     {NULL, NULL},
 };
