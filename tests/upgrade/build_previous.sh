@@ -7,7 +7,7 @@
 #
 # DIRECTORY receives the packages, their unpacked files in root/, and the sources in source/.
 set -euo pipefail
-commit=508b536b # version 0.5.0
+commit=41414bc2 # version 0.6.0
 
 top=$(cd "$(dirname "$0")/../.." && pwd)
 directory=${1:?usage: build_previous.sh DIRECTORY}

@@ -12,7 +12,8 @@ packages=(shmbus libbus0 python3-shmbus)
 switch_to() {
     local version
     version=$(dpkg-deb --field "$1"/shmbus_*.deb Version)
-    apt-get -qy --allow-downgrades install "$1"/{shmbus,libbus0,python3-shmbus}_*.deb
+    apt-get -qy --allow-downgrades -o Dpkg::Options::=--force-confold \
+        install "$1"/{shmbus,libbus0,python3-shmbus}_*.deb
     [[ $(shmbusctl --json status) == *"\"version\":\"$version\""* ]]
 }
 export -f switch_to
@@ -30,6 +31,8 @@ shmbusctl health
 purge
 
 echo "== go back to the previous release and upgrade again, under a program of this release"
+switch_to "$previous"
+echo "metadata.version.max = 1" >>/etc/shmbus/busd.conf
 switch_to "$current"
 python3 tests/upgrade/traffic.py "switch_to $previous" "switch_to $current"
 purge

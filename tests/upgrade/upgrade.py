@@ -4,8 +4,10 @@
 
 import collections
 import os
+import pathlib
 import pwd
 import shutil
+import stat
 import sys
 
 import cluster
@@ -34,6 +36,10 @@ CLIENTS = {
 # Ordinary users that every Debian has. None may create a topic, or has direct access.
 SERVER, CALLER, STRANGER = "daemon", "www-data", "nobody"
 DENIED = "TOPIC_AUTHORIZATION_FAILED"
+
+# Without this, a single broker and a new cluster raise metadata.version, and cannot go back.
+WAY_BACK = {"metadata.version.max": 1}
+TOO_NEW = "the cluster has been upgraded to metadata.version 2; start a newer busd"
 
 # Each line of input is a statement. A failure is printed with its code.
 INTERPRETER = """
@@ -109,6 +115,7 @@ class Interpreter:
 @pytest.fixture
 def old_bus(bus):
     bus.daemon = OLD_BUSD
+    bus.settings.update(WAY_BACK)
     bus.start()
     return bus
 
@@ -124,8 +131,10 @@ def old_cluster(monkeypatch):
 
 
 def start_program(programs, bus, kind, user):
-    """Starts a copy of patterns.py, and returns the version of its libbus."""
-    return programs.start(kind, env=environment(bus, kind), preexec_fn=becoming(user))
+    """Starts a copy of patterns.py, and checks that it has the libbus of its kind."""
+    programs.start(kind, env=environment(bus, kind), preexec_fn=becoming(user))
+    maps = pathlib.Path(f"/proc/{programs.programs[-1].process.pid}/maps").read_text()
+    assert f"/{kind}-client/libbus.so.0" in maps, maps
 
 
 def prepare_for(bus, user):
@@ -155,9 +164,8 @@ def test_one_broker(old_bus, user):
     """Programs of both releases, as {user}, share a broker through its upgrade and back."""
     prepare_for(old_bus, user)
     with traffic.Traffic(old_bus.directory) as programs:
-        versions = {kind: start_program(programs, old_bus, kind, user) for kind in CLIENTS}
-        assert versions["old"] != versions["relinked"] == versions["new"]
-
+        for kind in CLIENTS:
+            start_program(programs, old_bus, kind, user)
         upgrade_and_go_back(old_bus, programs)
 
 
@@ -193,7 +201,84 @@ def test_rolling_upgrade(old_cluster, user):
                 programs.expect_progress()
 
         old_cluster.node(1).busctl("cluster", "upgrade")
+        programs.expect_progress()
         programs.finish()
+
+
+# ---- metadata.version ----
+
+
+def recreate(bus, topic):
+    bus.busctl("topic", "delete", "--yes", topic)
+    bus.busctl("topic", "create", topic)
+
+
+def leader_epoch(bus, topic):
+    return bus.partitions(topic)[0]["leader_epoch"]
+
+
+def expect_too_new(bus):
+    bus.daemon = OLD_BUSD
+    harness.expect_failure(bus.run(*bus.command()), 1, TOO_NEW)
+    bus.daemon = NEW_BUSD
+
+
+def test_epochs_in_a_mixed_cluster(old_cluster):
+    """Brokers of both releases agree on the epoch of a recreated topic, which rises only after
+    `cluster upgrade`. The old busd then exits, and says why."""
+    a, b, c = old_cluster
+
+    def epochs():
+        for broker in old_cluster:
+            broker.busctl("produce", "t", stdin="x\n")
+        return {leader_epoch(broker, "t") for broker in old_cluster}
+
+    a.busctl("topic", "create", "t")
+    for broker in a, b, c:
+        switch(broker, NEW_BUSD)
+        old_cluster.wait_healthy()
+        recreate(a, "t")
+        assert epochs() == {0}
+        if broker is not c:
+            rejected = a.busctl("cluster", "upgrade", check=False)
+            harness.expect_failure(rejected, 1, "does not support metadata.version 2")
+
+    a.busctl("cluster", "upgrade")
+    recreate(a, "t")
+    (epoch,) = epochs()
+    assert epoch > 0
+
+    assert c.stop() == 0, c.busd.tail()
+    expect_too_new(c)
+    c.start()
+    old_cluster.wait_healthy()
+
+
+@pytest.mark.parametrize("end", ["stop", "kill"])
+def test_single_broker_raises_version(bus, end):
+    """By default, a single broker raises metadata.version. After its {end}, the old busd exits and
+    says why, also with a backup, and harms nothing."""
+    bus.daemon = OLD_BUSD
+    bus.start()
+    old_busctl(bus, "topic", "create", "t", "kept")
+    old_busctl(bus, "produce", "kept", stdin="before\n")
+    old_busctl(bus, "topic", "delete", "--yes", "t")
+
+    switch(bus, NEW_BUSD)
+    bus.busctl("topic", "create", "t")
+    assert leader_epoch(bus, "t") > 0
+    bus.busctl("backup", bus.directory / "backup")
+    bus.busctl("produce", "kept", stdin="after\n")
+
+    getattr(bus, end)()
+    expect_too_new(bus)
+    bus.start()
+    assert bus.busctl("consume", "-e", "kept").stdout == "before\nafter\n"
+    bus.busctl("health")
+
+    with harness.Bus() as restored:
+        old_busctl(restored, "restore", bus.directory / "backup", restored.data)
+        expect_too_new(restored)
 
 
 # ---- old programs and backups ----
@@ -213,6 +298,7 @@ def test_old_c_program(bus):
 def test_views(bus):
     """The commands that show a bus work with the busd of the other release."""
     views = "status", "health", "topic list", "queue list", "client list", "top -b -n 1"
+    bus.settings.update(WAY_BACK)
     bus.start()
     bus.busctl("queue", "create", "jobs")
     for view in views:
@@ -368,29 +454,45 @@ def test_publish_and_subscribe(old_bus):
         assert program.evaluate("subscriber.poll(60).value()") == str(value)
 
 
-def test_growth_and_waiting(old_bus):
-    """The old busd neither grows a topic nor waits, and the new one does not wait for a subscriber
-    with the old library. A topic from the old busd counts as an operator's."""
-    new, old = Interpreter(old_bus, "new"), Interpreter(old_bus, "old")
-    large = "shmbus.Publisher('{}').publish(bytes(2_000_000)).offset"
-    waiting = "(publisher := shmbus.Publisher('steps', storage='256k', when_full='wait')).name"
-    assert new.evaluate(large.format("before")).startswith("MESSAGE_TOO_LARGE")
-    assert new.evaluate(waiting).startswith("UNSUPPORTED_VERSION")
+@pytest.mark.parametrize("kind", ["old", "new"])
+def test_growth(old_bus, kind):
+    """The busd of each release enlarges a topic that a publisher of the {kind} release has created
+    with the other one."""
+    program = Interpreter(old_bus, kind)
+    for daemon, topic in (NEW_BUSD, "before"), (OLD_BUSD, "after"):
+        assert program.evaluate(f"shmbus.Publisher('{topic}').publish('small').offset") == "0"
+        switch(old_bus, daemon)
+        large = f"shmbus.Publisher('{topic}').publish(bytes(2_000_000)).offset"
+        assert program.evaluate(large) == "1"
+
+
+def test_solo_segments(old_bus):
+    """A new reader copies the records that a sole writer has appended under the old busd, so the
+    writer cannot change them afterwards."""
+    definition = old_bus.directory / "imu.conf"
+    definition.write_text(f"[topic imu]\nmemory.bytes=4m\nwriters=user:{SERVER}\n")
+    old_busctl(old_bus, "apply", definition)
+    writer = Interpreter(old_bus, "old", SERVER)
+    writer.evaluate("(producer := shmbus.Producer()).send('imu', 'genuine')")
+    segments = old_bus.memory_partition_dir("imu").glob("*.log")
+    (path,) = (path for path in segments if b"genuine" in path.read_bytes())
+    assert path.stat().st_mode & stat.S_ISVTX
 
     switch(old_bus, NEW_BUSD)
-    assert "memory.bytes=16m" in new.evaluate(large.format("before"))
-    old.evaluate("(subscriber := shmbus.Subscriber('after', 'steps'))")
-    assert new.evaluate(large.format("after")) == "0"
-    assert old.evaluate("len(subscriber.poll(60).value())") == "2000000"
+    reader = Interpreter(old_bus, "new")
+    reader.evaluate("(consumer := shmbus.Consumer(zero_copy=True))")
+    reader.evaluate("consumer.assign([shmbus.TopicPartition('imu', 0, 0)])")
+    assert reader.evaluate("bytes(view := (message := consumer.poll(60)).value())") == "b'genuine'"
 
-    assert new.evaluate(waiting) == "steps"
-    assert new.evaluate("publisher.wait_for_subscribers(1, 60)") == "True"
-    assert new.evaluate("len([publisher.publish(bytes(10000)) for _ in range(100)])") == "100"
+    with open(path, "r+b") as file:
+        file.seek(file.read().index(b"genuine"))
+        file.write(b"altered")
+    assert reader.evaluate("bytes(view)") == "b'genuine'"
 
 
 def test_small_topic_in_a_mixed_cluster():
     """An old broker leads one partition of 256k and follows two, and loses nothing."""
-    with cluster.Cluster(3) as brokers:
+    with cluster.Cluster(3, settings=WAY_BACK) as brokers:
         first, old = brokers.node(1), brokers.node(3)
         first.busctl("topic", "create", "imu", "-p", 3, "-r", 3, "--memory", "256k")
         switch(old, OLD_BUSD)
@@ -415,6 +517,7 @@ def test_small_topic_in_a_mixed_cluster():
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_deferred_flush(bus, end):
     """The old busd confirms records whose flush the new one had deferred before its {end}."""
+    bus.settings.update(WAY_BACK)
     bus.start()
     bus.busctl("topic", "create", "imu")
     program = Interpreter(bus, "new", STRANGER)
