@@ -10,6 +10,7 @@
 #include "api/request/handlers.h"
 #include "api/request/proposal_iter.h"
 #include "base/err.h"
+#include "base/programs.h"
 #include "base/trace.h"
 #include "config/protection.h"
 #include "config/settings.h"
@@ -17,6 +18,7 @@
 #include "metadata/image.h"
 #include "metadata/shared_static.h"
 #include "protocol/wire.h"
+#include "text/ttl_setting.h"
 
 #include <stdio.h>
 #include <string.h>
@@ -63,6 +65,40 @@ changes_only_throttles(const struct change_list *changes)
     return changes->count > 0;
 }
 
+/**
+ * Keeps a Kafka client from extending the ttl of a table, which would bring its expired keys back.
+ * libbus deletes those first; see delete_revivable() in libbus/admin/configs.c.
+ */
+[[nodiscard]] static int
+check_ttl(const struct topic_image *topic, const struct change_list *changes)
+{
+    const struct settings *settings = &topic->settings;
+    int64_t ttl_ms = settings_retention_ms(settings);
+    char buffer[SETTING_FORMAT_BYTES];
+    const char *times = settings_stored(settings, TOPIC_MESSAGE_TIMESTAMP_TYPE, buffer);
+    bool has_policy = settings_list_has(settings, TOPIC_CLEANUP_POLICY, "compact") &&
+                      settings_list_has(settings, TOPIC_CLEANUP_POLICY, "delete");
+    bool has_append_times = times && strcmp(times, "LogAppendTime") == 0;
+    if (topic->partition_count != 1 || !has_policy || !has_append_times || ttl_ms <= 0)
+        return 0;
+
+    for (size_t i = 0; i < changes->count; i++) {
+        const struct setting_change *change = &changes->items[i];
+        const char *value = change->value;
+        if (change->op == SETTING_OP_SUBTRACT && strstr(value, "delete"))
+            value = "compact";
+        else if (change->op == SETTING_OP_SUBTRACT || change->op == SETTING_OP_APPEND)
+            continue;
+
+        if (setting_may_extend_ttl(change->name, value, ttl_ms))
+            return err_set(BUS_ERR_POLICY_VIOLATION,
+                "this change of %s would bring back the expired keys of table %s: run " BUSCTL
+                " table alter --ttl instead",
+                change->name, topic->name);
+    }
+    return 0;
+}
+
 static enum metadata_record_type
 alter_record_type(const struct resource *resource)
 {
@@ -103,6 +139,8 @@ make_record(struct api_request *r, const struct resource *resource,
         rc = check_topic_acl(r, ACL_ALTER_CONFIGS, resource->name, "change the settings of", false);
     if (rc == 0)
         rc = check_access_settings(r, changes->items, changes->count);
+    if (rc == 0 && resource->topic && r->session->listener_kind != API_LISTENER_UNIX)
+        rc = check_ttl(resource->topic, changes);
     if (rc == 0 && resource->type == RESOURCE_GROUP)
         return group_config_authorize(r, record);
     return rc < 0 || resource->type != RESOURCE_BROKER ? rc : check_no_paths(changes);

@@ -11,9 +11,11 @@ import time
 
 import cluster
 import harness
+import kafka_wire
 import pytest
 import table_client
 import waiting
+from generated import storing
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
@@ -523,6 +525,54 @@ def test_alter_retention(bus, name, command):
     bus.busctl(*({"NAME": name, "FILE": path}.get(word, word) for word in command.split()))
     put(client, new="2")
     assert handle(bus, name).entries() == {"new": "2"}
+
+
+def test_alter_retention_in_a_program(bus, name):
+    """Expired keys do not return when a program raises retention.ms."""
+    client = create(bus, name, old="1")
+    bus.busctl("table", "alter", name, "--ttl", "1ms")
+    harness.until(lambda: client.entries() == {}, "the key to expire")
+
+    source = bus.directory / "alter.c"
+    source.write_text(
+        f"""#include <bus/admin.h>
+        int main(void) {{
+            struct bus *bus;
+            const struct bus_setting longer = {{"retention.ms", "3600000"}};
+            int rc = bus_open(NULL, &bus) < 0 || bus_topic_alter(bus, "{name}", &longer, 1) < 0;
+            bus_close(&bus);
+            return rc;
+        }}"""
+    )
+    env = bus.environment(extra={"BUS_SOCKET": bus.socket})
+    bus.run(bus.compile(source), env=env).check_returncode()
+    put(client, new="2")
+    assert handle(bus, name).entries() == {"new": "2"}
+
+
+def test_kafka_client_cannot_extend_ttl(bus, name):
+    """A Kafka client can shorten a ttl, but neither extend nor remove it."""
+    bus.busctl("table", "create", name, "--ttl", "1h")
+    SET, DELETE, SUBTRACT = 0, 1, 3
+    POLICY_VIOLATION = 44
+
+    def alter(api, setting, value, operation=SET):
+        values = {"resource_type": 2, "resource_name": name, "config_operation": operation}
+        with kafka_wire.Client(bus.kafka()[0]) as client:
+            storing.call(client, api, name=setting, value=value, **values)
+
+    for change in (
+        ("IncrementalAlterConfigs", "retention.ms", "3600001"),
+        ("IncrementalAlterConfigs", "retention.ms", "-1"),
+        ("IncrementalAlterConfigs", "retention.ms", None, DELETE),
+        ("IncrementalAlterConfigs", "cleanup.policy", "compact"),
+        ("IncrementalAlterConfigs", "cleanup.policy", "delete", SUBTRACT),
+        ("AlterConfigs", "cleanup.policy", "compact,delete"),
+    ):
+        with pytest.raises(storing.Rejected) as rejection:
+            alter(*change)
+        assert rejection.value.args[1] == {POLICY_VIOLATION}, change
+    alter("IncrementalAlterConfigs", "retention.ms", "60000")
 
 
 @pytest.mark.root

@@ -3,9 +3,7 @@
  */
 #include "busctl/cli/ttl.h"
 
-#include "base/clock.h"
 #include "base/err.h"
-#include "text/units.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -39,21 +37,6 @@ table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms)
     return is_table;
 }
 
-static int
-delete_expired(struct bus *bus, const char *name, int64_t ttl_ms)
-{
-    int64_t valid_from_ms = clock_wall_ms() - ttl_ms + 1;
-    if (valid_from_ms <= 0)
-        return 0;
-
-    /* Get the end first, so that a put between the two requests is kept. */
-    int64_t end, first_valid;
-    int rc = bus_offset_find(bus, name, 0, BUS_OFFSET_END, &end, NULL);
-    if (rc < 0 || (rc = bus_offset_find(bus, name, 0, valid_from_ms, &first_valid, NULL)) < 0)
-        return rc;
-    return bus_records_delete(bus, name, 0, first_valid < 0 ? end : first_valid, NULL);
-}
-
 int
 table_set_ttl(struct bus *bus, const char *name, int64_t ttl_ms)
 {
@@ -73,68 +56,8 @@ table_set_ttl(struct bus *bus, const char *name, int64_t ttl_ms)
         {"message.timestamp.type", ttl_ms > 0 ? "LogAppendTime" : NULL},
     };
 
-    rc = old_ms > 0 ? delete_expired(bus, name, old_ms) : 0;
+    /* bus_topic_alter() deletes expired keys only from a topic that has this setting already. */
+    const struct bus_setting append_times = {"message.timestamp.type", "LogAppendTime"};
+    rc = old_ms > 0 ? bus_topic_alter(bus, name, &append_times, 1) : 0;
     return rc < 0 ? rc : bus_topic_alter(bus, name, settings, sizeof settings / sizeof settings[0]);
-}
-
-/** Returns true if the settings may make a key last longer than `ttl_ms`. */
-static bool
-may_extend_ttl(const struct bus_setting *settings, size_t count, int64_t ttl_ms)
-{
-    for (const struct bus_setting *s = settings; s < settings + count; s++) {
-        int64_t ms = -1; /* also for "unlimited", and for the default */
-        if (strcmp(s->name, "retention.ms") == 0 &&
-            (!s->value || !units_parse(s->value, "ms", &ms) || ms <= 0 || ms > ttl_ms))
-            return true;
-        if (strcmp(s->name, "cleanup.policy") == 0 && !(s->value && strstr(s->value, "delete")))
-            return true;
-    }
-    return false;
-}
-
-/** Returns 1 if the topic itself has message.timestamp.type=LogAppendTime, 0 or an error. */
-static int
-has_append_times(struct bus *bus, const char *name)
-{
-    struct bus_settings *settings;
-    int rc = bus_settings_fetch(bus, name, &settings);
-    if (rc < 0)
-        return rc;
-
-    struct bus_setting_state state;
-    for (size_t i = 0; bus_settings_get(settings, i, &state) == 0; i++)
-        if (strcmp(state.name, "message.timestamp.type") == 0)
-            rc = !state.is_default && strcmp(state.value, "LogAppendTime") == 0;
-    bus_settings_free(&settings);
-    return rc;
-}
-
-static int
-delete_revivable(
-    struct bus *bus, const char *name, const struct bus_setting *settings, size_t count)
-{
-    /* Most changes cannot affect any ttl, and need no query. */
-    if (!may_extend_ttl(settings, count, 0))
-        return 0;
-
-    /* A changelog has the cleanup policy of a table, and its retention is raised in order to save
-     * its old records. But it keeps the timestamps of its producers. This query comes first,
-     * because it alone needs no further right than the change does. */
-    int rc = has_append_times(bus, name);
-    if (rc <= 0)
-        return rc;
-
-    int64_t ttl_ms = 0;
-    rc = table_fetch_ttl(bus, name, &ttl_ms);
-    if (rc <= 0 || ttl_ms == 0 || !may_extend_ttl(settings, count, ttl_ms))
-        return rc;
-    return err_prefix(delete_expired(bus, name, ttl_ms), "cannot delete the expired keys");
-}
-
-int
-topic_alter_keeping_expiry(
-    struct bus *bus, const char *name, const struct bus_setting *settings, size_t count)
-{
-    int rc = delete_revivable(bus, name, settings, count);
-    return rc < 0 ? rc : bus_topic_alter(bus, name, settings, count);
 }

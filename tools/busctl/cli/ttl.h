@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * The ttl of a table. The records of expired keys stay in the log for a while, and a longer ttl
- * would make them valid again, so a change deletes them first. All functions block for busd.
+ * The ttl of a table. All functions block for busd.
  */
 #ifndef BUSCTL_CLI_TTL_H
 #define BUSCTL_CLI_TTL_H
@@ -18,9 +17,5 @@ int table_fetch_ttl(struct bus *bus, const char *name, int64_t *ttl_ms);
  * 0, INVALID_CONFIG if the topic is not a table, or an error of libbus.
  */
 int table_set_ttl(struct bus *bus, const char *name, int64_t ttl_ms);
-
-/** Like bus_topic_alter(), but if the topic is a table, keys that have expired stay deleted. */
-int topic_alter_keeping_expiry(
-    struct bus *bus, const char *name, const struct bus_setting *settings, size_t count);
 
 #endif

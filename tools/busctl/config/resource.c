@@ -3,8 +3,6 @@
  */
 #include "busctl/config/resource.h"
 
-#include "busctl/cli/ttl.h"
-
 int
 resource_parse(const struct opts *opts, int kind, struct resource *resource)
 {
@@ -46,7 +44,7 @@ resource_alter(struct ctl *ctl, struct bus *bus, const struct resource *resource
     int rc;
     if (resource->kind == RESOURCE_TOPIC) {
         kind = "topic";
-        rc = topic_alter_keeping_expiry(bus, resource->name, settings->items, settings->count);
+        rc = bus_topic_alter(bus, resource->name, settings->items, settings->count);
     } else if (resource->kind == RESOURCE_GROUP) {
         kind = "group";
         rc = bus_group_settings_alter(bus, resource->name, settings->items, settings->count);
