@@ -69,6 +69,15 @@ share_group_subscribes(const struct share_group *group, const char *topic)
     return false;
 }
 
+bool
+share_groups_subscribe(const struct share_groups *groups, const char *topic)
+{
+    for (const struct share_group *group = groups->by_id; group; group = group->hh.next)
+        if (share_group_subscribes(group, topic))
+            return true;
+    return false;
+}
+
 /** Returns the size of a member in memory, which exceeds that in the entry. */
 static size_t
 member_bytes(const struct member_identity *identity, struct consumer_names topics)

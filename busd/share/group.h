@@ -94,6 +94,9 @@ struct share_member *share_group_find_member(const struct share_group *group, co
 /** Returns true if a member subscribes to the topic with this name. */
 bool share_group_subscribes(const struct share_group *group, const char *topic);
 
+/** Returns true if share_group_subscribes() holds for any group. */
+bool share_groups_subscribe(const struct share_groups *groups, const char *topic);
+
 /** A valid ShareGroupHeartbeat that does not leave. */
 struct share_heartbeat {
     struct member_identity identity;

@@ -97,8 +97,8 @@ list_topics(const struct api_deps *deps, const char *id, struct buf *ids)
 static struct group_topics_result
 as_result(const struct buf *ids)
 {
-    return (struct group_topics_result){
-        (struct uuid *)ids->data, (int32_t)(ids->length / sizeof(struct uuid))};
+    return (struct group_topics_result){.topic_ids = (struct uuid *)ids->data,
+        .topic_ids_count = (int32_t)(ids->length / sizeof(struct uuid))};
 }
 
 void
@@ -106,9 +106,11 @@ group_config_serve_topics(
     struct api *api, struct peer_caller caller, const struct group_topics_call *request)
 {
     struct buf ids = {0};
-    int rc = list_topics(&api->deps, request->group_id, &ids);
+    const char *awaited = request->awaited_topic;
+    int rc = awaited ? 0 : list_topics(&api->deps, request->group_id, &ids);
 
-    const struct group_topics_result response = as_result(&ids);
+    struct group_topics_result response = as_result(&ids);
+    response.is_awaited = awaited && share_groups_subscribe(&api->deps.shares->groups, awaited);
     peer_call_respond(api->deps.calls, caller, rc, &response);
     buf_fini(&ids);
 }

@@ -271,3 +271,23 @@ def test_publisher_beside_a_waiting_worker(bus, group):
     assert worker.wait() == 0 and worker.lines() == ["job"]
     assert memory_bytes(bus, "mail") is None and bus.partition_dir("mail").exists()
     assert "denied" not in bus.busd.err()
+
+
+@pytest.mark.parametrize("count", [1, 3])
+def test_queue_with_its_own_name(count):
+    """A waiting queue of another name gets its topic on disk, from each of {count} brokers."""
+    with cluster.Cluster(count) as brokers:
+        first = brokers.node(1)
+        worker = Program(first)
+        for broker in brokers:
+            worker(f"q{broker.node} = shmbus.Queue('jobs{broker.node}', group='mail')")
+        brokers.until(
+            lambda: [queue["workers"] for queue in first.json("queue", "list")] == [count],
+            "workers",
+        )
+
+        for broker in brokers:
+            jobs, news = f"jobs{broker.node}", f"news{broker.node}"
+            Program(broker)(f"Publisher('{jobs}').publish('job'); Publisher('{news}').publish('x')")
+            assert memory_bytes(broker, jobs) is None and memory_bytes(broker, news)
+            assert worker(f"q{broker.node}.poll(60).value()") == b"job"
