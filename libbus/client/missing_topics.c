@@ -18,7 +18,8 @@ missing_topics_begin(struct bus *bus)
     return (struct missing_topics){bus, .deadline_ns = clock_mono_ns() + CHECK_MS_MAX * NS_PER_MS};
 }
 
-static void
+/* Returns true if the topic does not exist. */
+static bool
 check_name(const struct missing_topics *check, const char *name, bool create)
 {
     struct metadata_topic found;
@@ -37,6 +38,7 @@ check_name(const struct missing_topics *check, const char *name, bool create)
 
     if (is_missing || rc == -BUS_ERR_POLICY_VIOLATION || rc == -BUS_ERR_TOPIC_AUTHORIZATION_FAILED)
         client_warn(check->bus, "the consumer waits for a topic: %s", err_text());
+    return is_missing;
 }
 
 static bool
@@ -67,16 +69,16 @@ check_pattern(struct missing_topics *check, const char *text)
     regfree(&pattern);
 }
 
-void
+bool
 missing_topics_check(struct missing_topics *check, const char *name_or_pattern, bool create)
 {
     if (!bus_connected(check->bus) || clock_mono_ns() >= check->deadline_ns)
-        return;
+        return false;
 
-    if (topic_is_pattern(name_or_pattern))
-        check_pattern(check, name_or_pattern);
-    else
-        check_name(check, name_or_pattern, create);
+    if (!topic_is_pattern(name_or_pattern))
+        return check_name(check, name_or_pattern, create);
+    check_pattern(check, name_or_pattern);
+    return false;
 }
 
 void

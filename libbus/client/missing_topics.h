@@ -19,9 +19,10 @@ struct missing_topics missing_topics_begin(struct bus *bus);
 
 /**
  * Logs a warning if no topic has the name, or matches the pattern. With `create`, busd may create
- * the topic instead. Logs nothing if busd does not respond. Blocks: up to 2 s for the whole check.
+ * the topic instead. Logs nothing if busd does not respond. Returns true if no topic has the
+ * name. Blocks: up to 2 s for the whole check.
  */
-void missing_topics_check(struct missing_topics *check, const char *name_or_pattern, bool create);
+bool missing_topics_check(struct missing_topics *check, const char *name_or_pattern, bool create);
 
 /** Frees what the check owns. Blocks: no. */
 void missing_topics_end(struct missing_topics *check);

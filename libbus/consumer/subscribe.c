@@ -18,6 +18,7 @@
 #include "worker/worker.h"
 
 #include <stdio.h>
+#include <string.h>
 
 enum { TOPICS_MAX = 1000 };
 
@@ -93,8 +94,11 @@ bus_subscribe(struct bus_consumer *consumer, const char *const *topics, size_t c
         return rc;
 
     struct missing_topics check = missing_topics_begin(consumer->bus);
+    struct buf *awaited = &consumer->membership->awaited_topics;
+    buf_fini(awaited);
     for (size_t i = 0; i < count; i++)
-        missing_topics_check(&check, topics[i], consumer->settings.allow_auto_create_topics);
+        if (missing_topics_check(&check, topics[i], consumer->settings.allow_auto_create_topics))
+            buf_put(awaited, topics[i], strlen(topics[i]) + 1);
     missing_topics_end(&check);
     return 0;
 }

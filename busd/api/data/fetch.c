@@ -467,8 +467,11 @@ read_partition(struct api_request *r, const struct topic_image *topic,
         if (rc == 0)
             rc = log_bounds(log->log, &bounds);
     }
-    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE)
+    if (rc == -BUS_ERR_OFFSET_OUT_OF_RANGE) {
+        if (log_bounds(log->log, &bounds) == 0 && requested->fetch_offset < bounds.start_offset)
+            r->session->passed_fetch = (struct passed_fetch){topic->id, requested->partition, true};
         return check_out_of_range(r, log, requested);
+    }
     if (rc < 0)
         return rc;
 

@@ -1,18 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The messages that a subscriber has lost are counted, for the program and for the operator."""
+"""The messages that a subscriber or a member has lost are counted, and health reports them."""
 
+import contextlib
 import re
 
 import cluster
 import harness
+import kafka_wire as wire
 import pytest
 import tutorial
 import web
+from generated.storing import Rejected, call
 from program import READER, WRITER, Program, define_news
 
 pytestmark = tutorial.NEEDS
 
 SMALL = "p = Publisher('news', storage='256k')"
+JOIN = "s = Consumer({'group.id': 'g', 'enable.auto.commit': False}); s.subscribe(['news'])"
 SENT = 100  # four times what that topic keeps
 
 
@@ -98,6 +102,88 @@ def test_skipping_on_purpose(bus):
     assert program("s.lost_messages()") == SENT
     harness.until(lambda: metric(bus) == SENT, "the report")
     assert bus.problem("subscriber_overtaken") == ""
+
+
+@pytest.mark.parametrize("first", ["publisher", "member"])
+def test_member(bus, first):
+    """Health names a running member of a group that is overtaken, if the {first} starts first."""
+    publisher, member = Program(bus), Program(bus)
+    if first == "member":
+        member(JOIN)
+        publisher(SMALL)
+    else:
+        publisher(f"{SMALL}; publish(p, [0])")
+        assert member(f"{JOIN}; numbers(s, 1)") == [0]
+    overtake(bus, publisher)
+
+    assert read_to_the_end(member) > 0
+    bus.wait_problem("subscriber_overtaken", text=f"{member.process.pid}")
+
+
+def test_member_takes_over(bus):
+    """A member that has waited for its topic does not miss what another member has read."""
+    first, second = Program(bus), Program(bus)
+    first(JOIN)
+    second(JOIN)
+    first(f"{SMALL}; publish(p, [0, 1])")
+
+    def poll(member):
+        return member("s.poll(0.01) is not None")
+
+    owner = harness.until(lambda: next(filter(poll, (first, second)), None), "a message")
+    other = second if owner is first else first
+    owner("s.commit(); s.close()")
+    assert other("numbers(s, 1), s.counters()['lost_records']") == ([1], 0)
+
+
+def test_members_that_miss_nothing(bus):
+    """A new group does not miss a topic's history, nor any member what an operator deletes."""
+    program = Program(bus)
+    program(SMALL)
+    start = overtake(bus, program)
+    program(JOIN)
+    assert program("numbers(s, 1)[0]") >= start
+    program("s.commit(); s.close()")
+
+    bus.busctl("topic", "delete-records", "news", "--before", SENT - 1, "--yes")
+    program(JOIN)
+    assert program("numbers(s, 1)") == [SENT - 1]
+    harness.until(lambda: metric(bus) > 0, "the report")
+    assert bus.problem("subscriber_overtaken") == ""
+
+
+def test_kafka_member(bus):
+    """Health names a Kafka member that is overtaken, but none that goes back, and no plain reader.
+    Kafka's clients have a separate connection to their coordinator."""
+    bus.stop()
+    bus.settings["listeners"] = "127.0.0.1:0"
+    bus.start()
+    publisher = Program(bus)
+    publisher(SMALL)
+
+    def fetch(client, name, offset):
+        values = {"topic": "news", "partition": 0, "fetch_offset": offset, "max_wait_ms": 0}
+        call(client, "Fetch", 4, client_id=name, replica_id=-1, **values)
+
+    def is_reported_after_reset(client, name, offset):
+        with pytest.raises(Rejected):
+            fetch(client, name, offset)
+        fetch(client, name, SENT)
+        return "in news" in bus.problem("subscriber_overtaken")
+
+    with contextlib.ExitStack() as stack:
+        coordinator, member, plain = (
+            stack.enter_context(wire.Client(bus.kafka()[0])) for _ in range(3)
+        )
+        with contextlib.suppress(Rejected):
+            call(coordinator, "Heartbeat", 0, client_id="member", group_id="g")
+        fetch(member, "member", 0)
+        fetch(plain, "plain", 0)
+        overtake(bus, publisher)
+
+        assert not is_reported_after_reset(plain, "plain", 0)
+        assert not is_reported_after_reset(plain, "member", 0)
+        assert is_reported_after_reset(member, "member", 0)
 
 
 def test_one_error_for_each_gap(bus):

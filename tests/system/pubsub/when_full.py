@@ -42,6 +42,22 @@ def test_subscriber_that_starts_first(bus, name):
     expect_all(publisher, subscriber)
 
 
+def test_member(bus):
+    """The publisher waits for a member of a group, but not for a reader that only has its id."""
+    bus.start()
+    publisher, member = Program(bus), Program(bus)
+    publisher(WAITING)
+    member("s = Consumer({'group.id': 'g'}); s.subscribe(['news'])")
+    member.until("s.poll(0.01) is None and len(s.assignment())")
+    member("c = Consumer({'group.id': 'other'}); c.assign([shmbus.TopicPartition('news', 0)])")
+    publisher("p.wait_for_subscribers(2)")
+    start_until_full(bus, publisher)
+
+    assert "has not read" in Program(bus).error(f"{IMPATIENT}; publish(impatient, [0])")
+    assert member(f"numbers(s, {SENT})") == list(range(SENT))
+    publisher.result()
+
+
 def test_subscribers_of_one_connection(bus):
     """A subscriber that has yet to find the topic is awaited, even if another one on its connection
     has read everything. In Python, each would have its own connection."""
