@@ -27,6 +27,7 @@
 #include "runtime/worker.h"
 #include "shm/broker_page.h"
 #include "storage/log/replica/replica.h"
+#include "storage/manager/manager.h"
 #include "transport/transport.h"
 
 #include <stdlib.h>
@@ -441,6 +442,7 @@ replication_free(struct replication **replication)
     if (r->page) {
         /* Release: pairs with the loads of the writers. */
         atomic_store_explicit(&r->page->lease_ms, 0, memory_order_release);
+        log_manager_publish_full(r->options.cache->manager, NULL);
         shm_broker_page_unmap(r->page);
         close(r->page_fd);
     }

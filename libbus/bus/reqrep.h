@@ -176,6 +176,10 @@ int bus_responder_close(struct bus_responder **responder, int timeout_ms);
  * A worker may call bus_ack() at once: the acknowledgement is sent only when the reply is in its
  * log, or has failed for good, which is logged.
  *
+ * If records of this process with acks=all have failed since the request was polled, the requester
+ * gets REMOTE_ERROR instead. While they are failing or busd's disk is full, the call first waits
+ * for them, up to request.timeout.ms.
+ *
  * Fails with INVALID_RECORD if the record is not a well-formed request, or asks for a reply to a
  * topic other than S.replies and S.replies.NAME. Otherwise fails as bus_producer_topic() and
  * bus_send_async() do. Any requester can cause a failure, so a server should log it and continue.

@@ -164,6 +164,12 @@ bool log_manager_checkpoints_fail(const struct log_manager *manager);
  */
 bool log_manager_is_full(struct log_manager *manager, bool in_memory);
 
+/**
+ * Has each preallocation that fails for lack of space store in `*word` until when (monotonic, in
+ * ms) that shortage counts. The word is borrowed until a call with NULL. Thread: any.
+ */
+void log_manager_publish_full(struct log_manager *manager, _Atomic int64_t *word);
+
 /** Returns true while maintenance holds a log that another thread needs. Thread: any. */
 bool log_is_waiting_for_maintenance(const struct log *log);
 

@@ -122,6 +122,14 @@ log_manager_is_full(struct log_manager *manager, bool in_memory)
            (fs.f_files > 0 && fs.f_favail == 0);
 }
 
+void
+log_manager_publish_full(struct log_manager *manager, _Atomic int64_t *word)
+{
+    pthread_mutex_lock(&manager->mutex);
+    manager->full_word = word;
+    pthread_mutex_unlock(&manager->mutex);
+}
+
 bool
 log_is_waiting_for_maintenance(const struct log *log)
 {

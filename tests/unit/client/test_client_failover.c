@@ -630,17 +630,17 @@ test_outcomes(void)
 static void
 test_short_broker_page(void)
 {
-    enum { BYTES_OF_0_5_0 = 32 };
+    enum { BYTES_OF_0_6_0 = 40 };
     const struct shm_broker_page old = {
         .magic = SHM_BROKER_MAGIC, .layout = SHM_BROKER_LAYOUT_VERSION, .metadata_index = 7};
     int fd = memfd_create("page", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-    CU_ASSERT_EQUAL_FATAL(write(fd, &old, BYTES_OF_0_5_0), BYTES_OF_0_5_0);
+    CU_ASSERT_EQUAL_FATAL(write(fd, &old, BYTES_OF_0_6_0), BYTES_OF_0_6_0);
     CU_ASSERT_EQUAL_FATAL(fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK), 0);
 
     const struct shm_broker_page *mapped;
     CU_ASSERT_EQUAL_FATAL(shm_broker_page_map(fd, &mapped), 0);
     CU_ASSERT_EQUAL(mapped->metadata_index, 7);
-    CU_ASSERT_EQUAL(mapped->metadata_seq, 0);
+    CU_ASSERT_EQUAL(mapped->full_until_ms, 0);
     shm_broker_page_unmap(mapped);
     close(fd);
 }
