@@ -358,7 +358,8 @@ def test_private_replies(service):
 
 def test_running_caller_follows(service):
     """A caller that always has requests in flight changes its reply topic, and loses no reply."""
-    assert service.define(f"user:{WEB}") == [".replies"]
+    service.define(BOTH)
+    service.define(BOTH, "replies = shared")
     service.serve()
     caller = service.spawn(
         WEB,
@@ -378,7 +379,7 @@ with shmbus.Requester(NAME) as service:
     caller.wait_for_line("now")
     service.define(BOTH)
     caller.wait_for_line(f"now .*{WEB}")
-    service.define(f"user:{WEB}")
+    service.define(BOTH, "replies = shared")
     assert caller.wait() == 0 and caller.lines()[-1] == f"now {service.name}.replies", caller.tail()
 
 
@@ -388,7 +389,7 @@ def test_private_topic_is_like_shared(service):
     service.bus.busctl("topic", "alter", f"{service.name}.replies", "-c", "memory.bytes=16m")
     service.define(BOTH)
     service.serve()
-    assert service.call(WEB, size=2 << 20) == f"{WEB} .replies.{WEB}"
+    assert service.call(KIOSK, size=2 << 20) == f"{KIOSK} .replies.{KIOSK}"
 
 
 def test_private_topic_is_corrected(service):
@@ -410,7 +411,7 @@ def test_mistake(service):
     assert "created" not in service.bus.busctl("apply", path, check=False).stdout
 
     service.define(f"user:{WEB}")
-    assert f"{WEB}: created" in service.bus.busctl("apply", path, check=False).stdout
+    assert f"{KIOSK}: created" in service.bus.busctl("apply", path, check=False).stdout
 
 
 def test_unusual_names(service):
@@ -436,6 +437,22 @@ def test_unlisted_callers(service, callers):
     service.serve()
     for user in "root", KIOSK, *([] if callers.startswith("user:") else [WEB]):
         assert service.call(user).split()[0] == user
+    assert find_replies(service, KIOSK) == {KIOSK}
+
+
+@pytest.mark.parametrize("role", ["callers", "direct"])
+def test_added_caller(service, role):
+    """A new caller reads no earlier reply to root, or to the only user in {role}."""
+    if role == "callers":
+        assert service.define(f"user:{WEB}") == [".replies", f".replies.{WEB}"]
+    else:
+        service.define("", f"direct = user:{WEB}")
+    service.serve()
+    for user in WEB, "root":
+        assert service.call(user).split()[0] == user
+
+    service.define(f"user:{KIOSK}")
+    assert service.call(KIOSK).split()[0] == KIOSK
     assert find_replies(service, KIOSK) == {KIOSK}
 
 
@@ -665,3 +682,57 @@ def test_slow_request(service):
     service.call(WEB, count=30, padding=500000)
     gate.close()
     assert slow.wait() == 0, slow.tail()
+
+
+# ---- a server whose records fail ---------------------------------------------------------------
+
+SERVE_ORDERS = """
+producer = shmbus.Producer(CONFIG)
+producer.send("orders", "first")
+
+def handle(request):
+    if request.value() != b"ping":
+        producer.produce("orders", request.value().ljust(1000))
+    return "stored"
+
+with shmbus.Server(NAME) as server:
+    print("serving", flush=True)
+    server.run(handle, concurrency=CONCURRENCY)
+"""
+FILL = """
+with shmbus.Producer({"direct": "never"}) as producer:
+    for size in 100000, 500:
+        try:
+            while True:
+                producer.send("orders", bytes(size))
+        except shmbus.Error as error:
+            assert error.name == "DISK_FULL", error
+"""
+
+
+@pytest.mark.parametrize("direct", ["never", "auto"])
+def test_full_disk(direct):
+    """With direct={direct}, a server on a full disk confirms not even the first order. Calls that
+    store nothing succeed, and so do orders once there is space."""
+    settings = {"log.segment.preallocate.bytes": 65536, "message.max.bytes": 131072}
+    with harness.Bus(settings=settings) as bus:
+        is_full = bus.directory / "full"
+        bus.start(env=bus.environment(fault="before:fallocate@orders-0:1+:ENOSPC", when=is_full))
+        bus.busctl("topic", "create", "orders", "-p", 1)
+        service = Service(bus)
+        service.server = "root"
+        service.serve(SERVE_ORDERS, config={"direct": direct})
+
+        def call(text):
+            return bus.busctl("request", service.name, text, check=False)
+
+        assert call("order").stdout == "stored\n"
+        is_full.touch()
+        service.run("root", FILL)
+        for _ in range(3):
+            harness.expect_failure(call("order"), 1, "were not stored")
+        assert call("ping").stdout == "stored\n"
+
+        is_full.unlink()
+        harness.until(lambda: call("last").stdout == "stored\n", "a stored order")
+        assert "last" in bus.busctl("consume", "-e", "orders").stdout
