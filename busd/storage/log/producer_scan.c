@@ -6,8 +6,9 @@
  * behind the indexer, as after a restart or corruption, catch_up() reads the batches in between.
  *
  * Invariant: a batch that may be retried is neither deleted nor compacted before a saved state
- * covers it. Where waiting for that would never end, as on a full disk, the deletion proceeds and
- * DATA_LOSS_PRODUCER_STATE is reported. See docs/design/storage.md.
+ * covers it. Where waiting for that would never end, as on a full disk, the deletion proceeds. If
+ * even the state in memory lacks batches, DATA_LOSS_PRODUCER_STATE is reported. See
+ * docs/design/storage.md.
  */
 #include "storage/log/producer_scan.h"
 
@@ -59,6 +60,22 @@ log_manager_set_producer_ops(struct log_manager *manager, const struct producer_
     manager->producer_ops = ops ? *ops : (struct producer_state_ops){0};
 }
 
+/*
+ * Logs this thread's error, which has kept the producer state from being saved. If the state in
+ * memory is complete, nothing is lost: busd still recognizes each retry, and the next save makes up
+ * for this one. Health must then not report a loss, which would outlast the cause by a day.
+ */
+static void
+report_unsaved_state(struct log *log, bool is_complete)
+{
+    trace(TRACE_WARNING,
+        "%s: cannot save producer state; %sretries of old batches may not be recognized as "
+        "duplicates: %s",
+        log->name, is_complete ? "if busd crashes before the next save, " : "", err_text());
+    if (!is_complete)
+        log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
+}
+
 /* ---- the snapshot of a memory topic ---------------------------------------------------------- */
 
 static const char snapshot_name[] = "producer-snapshot";
@@ -90,9 +107,7 @@ producer_scan_expect_retries(struct log *log)
     }
 
     (void)err_sys(errno, "cannot create %s", snapshot_name);
-    trace(TRACE_WARNING, "%s: after a restart, retries may not be recognized as duplicates: %s",
-        log->name, err_text());
-    log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
+    report_unsaved_state(log, true);
 }
 
 bool
@@ -415,11 +430,7 @@ producer_scan_before_delete(struct log *log, int64_t offset)
     /* The disk is full, or the state cannot be read. Waiting would never end, because only the
      * deletion frees space or removes an unreadable segment. Nor may a state that is too large for
      * the metastore stop retention, since any client can invent producers. */
-    trace(TRACE_WARNING,
-        "%s: cannot save producer state before deleting segments; retries of old "
-        "batches may not be recognized as duplicates: %s",
-        log->name, err_text());
-    log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
+    report_unsaved_state(log, has_state);
     return 0;
 }
 
@@ -454,11 +465,8 @@ producer_scan_before_recycle(struct log *log, int64_t offset)
     int rc = needs_snapshot(log) ? producer_scan_before_delete(log, offset) : 0;
 
     /* Writers are waiting for the segment, so it is recycled even if the save has failed. */
-    if (rc < 0) {
-        trace(TRACE_WARNING, "%s; after a crash, retries may not be recognized as duplicates",
-            err_text());
-        log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
-    }
+    if (rc < 0)
+        report_unsaved_state(log, true);
     return rc != PRODUCER_SCAN_MORE;
 }
 
