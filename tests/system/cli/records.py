@@ -155,6 +155,20 @@ def test_windows_text(options, text, expected, request):
     assert [(row["key"], row["value"]) for row in contents(topic)] == expected * 2
 
 
+def test_lines_that_end_with_cr():
+    """With -k, a file whose lines end with CR alone is rejected, and the hint works."""
+    create("cr")
+    path = bus.directory / "cr"
+    for data in b"a,1\r", b"a,1\rb,2\r\n", b"z,0\na,1\rb,2", b"a,1\rb,2\r":
+        path.write_bytes(data)
+        done = bus.busctl("produce", "-k", ",", "cr", path, check=False)
+        expect_failure(done, 1, "carriage return", r"-D '\r'")
+
+    bus.busctl("produce", "-k", ",", "-D", r"\r", "cr", path)
+    assert [(row["key"], row["value"]) for row in contents("cr")][-2:] == [("a", "1"), ("b", "2")]
+    assert not any("\r" in value for value in values("cr"))
+
+
 def test_other_encodings():
     """With -k or -J, UTF-16 is rejected. A value of -k may still have any bytes."""
     create("encodings")

@@ -144,6 +144,25 @@ has_binary_key(
 }
 
 /**
+ * Returns true if what seems to be a line is a file whose lines end with CR alone. Such a file has
+ * no newline, or only one that a shell has added. In other lines, a CR may be part of a value.
+ */
+static bool
+has_cr_line_ends(
+    const struct produce *produce, const struct run *run, const char *line, size_t size)
+{
+    bool is_whole_input = run->number == 1 && run->input.is_exhausted;
+    const char *cr = memchr(line, '\r', size);
+    if (!cr || !produce->key_delimiter || produce->has_separator)
+        return false;
+
+    size_t remaining = size - (size_t)(cr - line);
+    bool has_second_key =
+        memmem(cr, remaining, produce->key_delimiter, produce->key_delimiter_size) != nullptr;
+    return is_whole_input || (has_second_key && (run->number == 1 || run->input.is_exhausted));
+}
+
+/**
  * Removes what Windows and spreadsheets add to a text: the byte-order mark at its start, and the CR
  * before each newline. Returns 0, PRODUCE_SKIP if only a mark is left, or INVALID_FORMAT.
  */
@@ -160,6 +179,11 @@ trim_text(const struct produce *produce, const struct run *run, const char **rec
         *record += mark_size;
         *size -= (size_t)mark_size;
     }
+
+    if (has_cr_line_ends(produce, run, *record, *size))
+        return err_set(BUS_ERR_INVALID_FORMAT,
+            "the lines end with a carriage return alone: use -D '\\r', or -D '\\n' if that is part "
+            "of a value");
 
     bool has_delimiter = !run->input.is_exhausted;
     if (*size == 0)
