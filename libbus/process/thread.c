@@ -3,6 +3,7 @@
  */
 #include "process/thread.h"
 
+#include <errno.h>
 #include <link.h>
 
 enum { SMALL_STACK_BYTES = 512 * 1024 };
@@ -49,6 +50,11 @@ thread_start(pthread_t *thread, enum thread_stack stack, void *(*run)(void *), v
     sigset_t old;
     thread_block_signals(&old);
     int errnum = pthread_create(thread, stack == THREAD_STACK_SMALL ? &small : NULL, run, arg);
+
+    /* After mlockall(MCL_FUTURE), the usual stack of 8 MiB exceeds the usual RLIMIT_MEMLOCK. Many
+     * threads start only on demand, so a program that has long been running would then fail. */
+    if (errnum == EAGAIN && stack == THREAD_STACK_DEFAULT)
+        errnum = pthread_create(thread, &small, run, arg);
     pthread_sigmask(SIG_SETMASK, &old, NULL);
 
     pthread_attr_destroy(&small);

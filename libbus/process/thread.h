@@ -10,7 +10,7 @@
 /** The stack of a thread. Under mlockall(), all of it is locked. */
 enum thread_stack {
     THREAD_STACK_SMALL,   /* for a thread that runs only the library's code */
-    THREAD_STACK_DEFAULT, /* for a thread that runs the program's callbacks */
+    THREAD_STACK_DEFAULT, /* for the program's callbacks; small if the default does not fit */
 };
 
 /**

@@ -154,6 +154,17 @@ def test_locked_memory():
         finish(host)
 
 
+@pytest.mark.root
+def test_locked_stacks():
+    """After mlockall(), a producer's threads start under the usual limits."""
+    without_sanitizer()
+    limits = "prlimit", f"--memlock={8 * MIB}", f"--stack={8 * MIB}"
+    without_exemption = "setpriv", "--bounding-set=-ipc_lock", "--inh-caps=-ipc_lock"
+    with bus_with_topic() as bus:
+        done = bus.run(*limits, *without_exemption, HOST, "locked_stacks", bus.socket, "t")
+        assert done.returncode == 0, done
+
+
 def test_signals():
     """Signals interrupt no call and reach no library thread."""
     without_sanitizer()

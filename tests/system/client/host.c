@@ -188,6 +188,30 @@ locked_memory(void)
 }
 
 static void
+ignore_delivery(void *, void *, const struct bus_delivery *)
+{
+}
+
+/* Starts sender threads, with and without a callback, where a default stack cannot be locked. */
+static void
+locked_stacks(void)
+{
+    if (mlockall(MCL_FUTURE) < 0)
+        exit(77);
+    CHECK_EQUAL(bus_config_set(config, "direct", "never"), 0);
+    CHECK_EQUAL(bus_open(config, &bus), 0);
+    for (int has_callback = 0; has_callback <= 1; has_callback++) {
+        CHECK_EQUAL(bus_producer_open(bus, config, &producer), 0);
+        if (has_callback)
+            bus_producer_on_delivery(producer, ignore_delivery, nullptr);
+        CHECK_EQUAL(bus_producer_topic(producer, topic_name, &topic), 0);
+        CHECK_EQUAL(bus_send(topic, &message, NULL), 0);
+        CHECK_EQUAL(bus_producer_close(&producer, -1), 0);
+    }
+    open_producer();
+}
+
+static void
 on_alarm(int number)
 {
     (void)number;
@@ -347,6 +371,7 @@ static const struct {
     {"forked", forked},
     {"cancelled", cancelled},
     {"locked_memory", locked_memory},
+    {"locked_stacks", locked_stacks},
     {"interrupted", interrupted},
     {"sigbus_before", sigbus_before},
     {"sigbus_after", sigbus_after},

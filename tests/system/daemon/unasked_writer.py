@@ -162,6 +162,18 @@ def test_late_segment_is_no_full_disk(bus):
         assert "not delivered within delivery.timeout.ms" in writer.result()[1]
 
 
+@KINDS
+def test_lack_of_space_is_no_full_disk(bus, kind):
+    """A record for which a hanging busd adds no space fails with a timeout: {kind}."""
+    writer = start_writer(bus, kind)
+    writer.run("p = shmbus.Producer({'delivery.timeout.ms': 900})")  # before it tries busd
+    map_spare(writer)
+
+    with bus.paused():
+        writer.begin("for _ in range(60): p.send('t', bytes(100_000))")
+        assert "not delivered within delivery.timeout.ms" in writer.result()[1]
+
+
 def test_hang_after_restart(bus):
     """If busd hangs after a restart, a sole writer waits for only one attach."""
     writer = start_writer(bus, "sole")
