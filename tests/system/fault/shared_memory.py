@@ -13,7 +13,9 @@ import subprocess
 
 import harness
 import history
+import kafka_wire as wire
 import pytest
+from generated.storing import call
 
 SHM = pathlib.Path("/dev/shm")
 MEMORY = ("-c", "storage.type=memory")
@@ -337,3 +339,14 @@ def test_new_match_without_space(private_shm):
 
         assert bus.worker("produce", "new", 1, 1).wait() == 0
         assert (reader.wait(), reader.count("read"), reader.count("error")) == (0, 1, 0)
+
+
+def test_growth_leaves_room(private_shm):
+    """One large message takes the smaller size if the roomy one is most of /dev/shm."""
+    with harness.Bus() as bus:
+        bus.start()
+        assert bus.worker("produce", "log", 1, 1, "create.topics=memory").wait() == 0
+        with wire.Client(bus.socket) as client:
+            call(client, "GrowTopic", topic="log", batch_bytes=5_000_000, timeout_ms=60000)
+        settings = bus.json("topic", "describe", "log")[0]["settings"]
+        assert {each["name"]: each["value"] for each in settings}["memory.bytes"] == "20m"

@@ -125,16 +125,25 @@ def test_user_without_the_right(bus):
 
 
 def test_without_busd(bus):
-    """While busd is down, too large a message fails. After the restart, the topic still grows."""
+    """While busd is down, a message that needs growth waits or times out, like any other. One that
+    exceeds a named size fails at once."""
     bus.start()
     program = Program(bus)
-    program("p = Publisher('frames'); p.publish('x')")
+    program("p = Publisher('frames'); fixed = Publisher('fixed', storage='1m')")
+    program("impatient = Producer({'create.topics': 'memory', 'delivery.timeout.ms': 1000})")
+    program("p.publish('x'); fixed.publish('x'); impatient.produce('frames', 'x')")
+    program(f"impatient.flush(); frame = bytes({FRAME})")
     bus.stop()
-    assert program.error(f"p.publish(bytes({FRAME}))").startswith("MESSAGE_TOO_LARGE")
 
+    assert program.error("fixed.publish(frame)").startswith("MESSAGE_TOO_LARGE")
+    for send in "impatient.produce('frames', frame)", "impatient.loan('frames', len(frame))":
+        error = program.error(send)
+        assert error.startswith("REQUEST_TIMED_OUT") and "cannot enlarge topic frames" in error
+
+    program.start("p.publish(frame)")
     bus.start()
-    program.until("p._producer.connected")
-    program(f"p.publish(bytes({FRAME}))")
+    program.result()
+    assert memory_bytes(bus, "frames") == "16m"
 
 
 def test_publishers_start_together(bus):
