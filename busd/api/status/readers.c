@@ -102,7 +102,8 @@ needs_records(
         return true;
 
     /* A subscriber that has yet to find the partition will start at its beginning. */
-    return selectors_count_subscribers(&client->selectors, topic->name, true) > reading;
+    struct subscriber_count count = selectors_count_subscribers(&client->selectors, topic, true);
+    return count.known > reading || count.may_have_more;
 }
 
 int
@@ -131,29 +132,30 @@ readers_check_deletion(const struct api_request *r, const struct topic_image *to
 
 /* ---- FindReaders ----------------------------------------------------------------------------- */
 
-/** Returns how many readers of the topic the client certainly has. */
-static int32_t
+static struct subscriber_count
 count_client_readers(struct activity *client, const struct topic_image *topic)
 {
     /* A subscriber that has found the topic has both a selector and usages, so these numbers must
      * not be added. Only libbus reports how many readers share a usage. */
-    int32_t count = selectors_count_subscribers(&client->selectors, topic->name, false);
+    struct subscriber_count count = selectors_count_subscribers(&client->selectors, topic, false);
     for (const struct partition_usage *usage = client->usages; usage; usage = usage->hh.next)
         if (is_read_of(usage, topic))
-            count = (int32_t)max_i64(count, max_i64(usage->readers, 1));
+            count.known = (int32_t)max_i64(count.known, max_i64(usage->readers, 1));
     return count;
 }
 
-static int32_t
+static struct subscriber_count
 count_readers(const struct api_request *r, const struct topic_image *topic)
 {
-    int64_t total = 0;
+    struct subscriber_count total = {0};
     for (struct activity *a = r->api->activities; a; a = a->next) {
-        int32_t count = count_client_readers(a, topic);
-        if (count > 0 && is_able_to_read(r, a, topic))
-            total += count;
+        struct subscriber_count count = count_client_readers(a, topic);
+        if ((count.known > 0 || count.may_have_more) && is_able_to_read(r, a, topic)) {
+            total.known = (int32_t)min_i64((int64_t)total.known + count.known, INT32_MAX);
+            total.may_have_more |= count.may_have_more;
+        }
     }
-    return (int32_t)min_i64(total, INT32_MAX);
+    return total;
 }
 
 int
@@ -170,8 +172,9 @@ handle_find_readers(struct api_request *r)
     /* A reader may be unknown because busd has only just started, or because the table is full. The
      * answer must then be yes. */
     if (request->counts_readers) {
-        out->readers = count_readers(r, topic);
-        out->may_have_readers = out->readers > 0 || awaits_reconnections(r);
+        struct subscriber_count count = count_readers(r, topic);
+        out->readers = count.known;
+        out->may_have_readers = count.known > 0 || count.may_have_more || awaits_reconnections(r);
     } else {
         out->may_have_readers = has_just_started(r);
     }

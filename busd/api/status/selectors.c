@@ -5,6 +5,7 @@
 
 #include "api/group/pattern.h"
 #include "base/math.h"
+#include "metadata/image.h"
 #include "protocol/messages.h"
 #include "text/topic_pattern.h"
 
@@ -22,6 +23,7 @@ enum {
 
 struct selector {
     int64_t subscriber_id;
+    int64_t listed_index;    /* as in ReportPositions */
     char *text;              /* owned */
     struct pattern *pattern; /* owned; NULL until a match needs it */
     bool needs_all;
@@ -49,38 +51,60 @@ insert_selector(struct selectors *selectors, struct selector selector)
     selectors->items[at] = selector;
 }
 
+/* Returns false if the selector exceeds a limit, or there is no memory for it. */
+static bool
+keep_selector(struct selectors *selectors, const struct report_positions_request_selector *reported)
+{
+    size_t bytes = strlen(reported->text);
+    bool is_pattern = topic_is_pattern(reported->text);
+    if (bytes > TEXT_BYTES_MAX || selectors->total_bytes + bytes > TOTAL_BYTES_MAX ||
+        (is_pattern && selectors->pattern_count == PATTERNS_MAX))
+        return false;
+
+    char *text = strdup(reported->text);
+    if (!text)
+        return false;
+    insert_selector(selectors, (struct selector){.subscriber_id = reported->subscriber_id,
+                                   .listed_index = reported->listed_index,
+                                   .text = text,
+                                   .needs_all = reported->needs_all});
+    selectors->pattern_count += is_pattern;
+    selectors->total_bytes += bytes;
+    return true;
+}
+
+static void
+add_omitted(struct omitted_selectors *omitted, int64_t listed_index)
+{
+    if (!omitted->exist || listed_index < omitted->listed_index)
+        *omitted = (struct omitted_selectors){true, listed_index};
+}
+
 void
 selectors_add(struct selectors *selectors, const struct report_positions_request *report)
 {
-    int32_t count = min_i32(report->selectors_count, SELECTORS_MAX - (int32_t)selectors->count);
-    if (count <= 0)
+    if (report->selectors_count <= 0)
         return;
-    struct selector *items =
-        realloc(selectors->items, (selectors->count + (size_t)count) * sizeof *items);
-    if (!items)
-        return;
-    selectors->items = items;
 
-    for (int32_t i = 0; i < count; i++) {
+    size_t capacity = min_size(selectors->count + (size_t)report->selectors_count, SELECTORS_MAX);
+    struct selector *items = realloc(selectors->items, capacity * sizeof *items);
+    if (items)
+        selectors->items = items;
+
+    for (int32_t i = 0; i < report->selectors_count; i++) {
         const struct report_positions_request_selector *reported = &report->selectors[i];
-        size_t bytes = strlen(reported->text);
-        bool is_pattern = topic_is_pattern(reported->text);
-        if (bytes > TEXT_BYTES_MAX || selectors->total_bytes + bytes > TOTAL_BYTES_MAX ||
-            (is_pattern && selectors->pattern_count == PATTERNS_MAX))
+        if (items && selectors->count < capacity && keep_selector(selectors, reported))
             continue;
 
-        char *text = strdup(reported->text);
-        if (!text)
-            continue;
-        insert_selector(
-            selectors, (struct selector){reported->subscriber_id, text, NULL, reported->needs_all});
-        selectors->pattern_count += is_pattern;
-        selectors->total_bytes += bytes;
+        add_omitted(&selectors->omitted, reported->listed_index);
+        if (reported->needs_all)
+            add_omitted(&selectors->omitted_needing_all, reported->listed_index);
     }
 }
 
-static bool
-selector_matches(struct selector *selector, const char *topic)
+/* Returns 1 if the selector matches the topic, 0 if not, or an error if that is unknown. */
+static int
+match_selector(struct selector *selector, const char *topic)
 {
     if (!topic_is_pattern(selector->text))
         return strcmp(selector->text, topic) == 0;
@@ -90,25 +114,39 @@ selector_matches(struct selector *selector, const char *topic)
     if (!selector->pattern) {
         char text[TEXT_BYTES_MAX + sizeof "(?:).*"];
         snprintf(text, sizeof text, "(?:%s).*", selector->text);
-        if (pattern_new(text, &selector->pattern) < 0)
-            return false;
+        int rc = pattern_new(text, &selector->pattern);
+        if (rc < 0)
+            return rc;
     }
-    return pattern_match(selector->pattern, topic) == 1;
+    return pattern_match(selector->pattern, topic);
 }
 
-int32_t
-selectors_count_subscribers(struct selectors *selectors, const char *topic, bool needs_all)
+struct subscriber_count
+selectors_count_subscribers(
+    struct selectors *selectors, const struct topic_image *topic, bool needs_all)
 {
-    int32_t count = 0;
-    const struct selector *counted = NULL;
+    struct omitted_selectors unknown =
+        needs_all ? selectors->omitted_needing_all : selectors->omitted;
+    struct subscriber_count count = {0};
+    const struct selector *counted = nullptr;
     for (size_t i = 0; i < selectors->count; i++) {
         struct selector *selector = &selectors->items[i];
-        if (counted && counted->subscriber_id == selector->subscriber_id)
+        if ((counted && counted->subscriber_id == selector->subscriber_id) ||
+            (needs_all && !selector->needs_all))
             continue;
-        if ((selector->needs_all || !needs_all) && selector_matches(selector, topic)) {
+
+        int rc = match_selector(selector, topic->name);
+        if (rc < 0) {
+            add_omitted(&unknown, selector->listed_index);
+        } else if (rc > 0) {
             counted = selector;
-            count++;
+            count.known++;
         }
     }
+
+    /* libbus 0.6.0 reports no index, so a publisher that waited for its check would never go on. */
+    bool would_stall = needs_all && unknown.listed_index < 0;
+    count.may_have_more =
+        unknown.exist && unknown.listed_index < topic->partitions_index && !would_stall;
     return count;
 }

@@ -109,6 +109,36 @@ def test_gets_no_record_of_root(bus, way):
     assert Program(bus, PANEL).read("after") == ["before", "secret", "after"]
 
 
+@pytest.mark.parametrize("direct", ["auto", "require"])
+def test_one_message_of_root(bus, direct):
+    """A writer with direct={direct} stays direct after root's message, even while root stays."""
+    define(bus, topic())
+    sensor, root = Program(bus, SENSOR, settings={"direct": direct}), Program(bus, 0)
+    sensor.send("before")
+    root.send("test")
+    sensor.send("after")
+
+    assert sensor.path() == "direct"
+    [(path, reason)] = root.listed()
+    assert path == "busd" and "sole writer would lose" in reason
+    assert Program(bus, PANEL).read("after") == ["before", "test", "after"]
+
+
+def test_users_take_turns(bus):
+    """Two users who take turns do not cause a generation for each record."""
+    define(bus, topic())
+    sensor, root = Program(bus, SENSOR), Program(bus, 0)
+    sensor.send("first")
+
+    def take_turns():
+        root.send("root")
+        sensor.send("sensor")
+        return sensor.path() != "direct"
+
+    harness.until(take_turns, "the pause")
+    assert "has had another writer" in sensor.run("p.path('t', 0).reason")
+
+
 def test_replaced_writer(bus):
     """A writer and its successor share no file, and the first one can harm only older records."""
     define(bus, topic())

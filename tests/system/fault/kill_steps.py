@@ -309,7 +309,6 @@ def change_solo_generation(call, change):
         os.chmod(bus.directory, 0o755)
         bus.start()
         for number, (fault, report) in enumerate(fault_points(call)):
-            # The restart also ends the pause that root's record has begun.
             topic = SoloTopic(bus, f"t{number}")
             bus.kill()
             bus.start(env=bus.environment(fault=fault, when=armed))

@@ -90,7 +90,7 @@ def test_restart(bus):
 
 
 def test_invalid_reports(bus):
-    """Invalid and excessive selectors are ignored, and extreme counts do no harm."""
+    """Invalid and excessive selectors add no known reader, and extreme counts do no harm."""
     bus.start()
     publisher = Program(bus)
     publisher(f"p = Publisher('{'a' * 60}')")
@@ -100,7 +100,7 @@ def test_invalid_reports(bus):
         """Sends selectors of different subscribers, and with `reader` three readers."""
         request = valid_struct(api.request.fields, {"topic": "a" * 60, **reader})
         request["selectors"] = [
-            {"subscriber_id": number, "text": text.encode(), "needs_all": 1}
+            {"subscriber_id": number, "text": text.encode(), "needs_all": 1, "listed_index": 0}
             for number, text in enumerate(texts)
         ]
         request["readers"] = request["readers"] * 3 if reader else []

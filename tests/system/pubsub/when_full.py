@@ -6,6 +6,7 @@ import harness
 import kafka_wire as wire
 import pytest
 import tutorial
+from generated.any_request import ABSENT
 from generated.storing import call
 from program import READER, WRITER, Program, define_news
 
@@ -42,6 +43,43 @@ def test_subscriber_that_starts_first(bus, name):
     expect_all(publisher, subscriber)
 
 
+EXCESSIVE = {
+    "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(30)))",
+    "a ninth pattern": "s = Subscriber(*(f'^m{n}' for n in range(8))); s.subscribe('^ne')",
+    "a 1025th name": "s = Subscriber(*(f'm{n}' for n in range(1024))); s.subscribe('news')",
+}
+
+
+@pytest.mark.parametrize("selector", EXCESSIVE)
+def test_selector_that_busd_omits(bus, selector):
+    """A subscriber with {selector} counts for a new topic, but not for one that it has checked."""
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    publisher("older = Publisher('older', storage='256k', when_full='wait')")
+    subscriber(EXCESSIVE[selector])
+    subscriber("s.subscribe('unused')")  # returns after busd has handled the earlier report
+    assert not publisher(f"publish(older, range({SENT})); older.has_subscribers()")
+
+    assert publisher(f"{WAITING}; p.has_subscribers()")
+    start_until_full(bus, publisher)
+    assert "has not read" in Program(bus).error(f"{IMPATIENT}; publish(impatient, [0])")
+    expect_all(publisher, subscriber)
+
+    publisher("newer = Publisher('other', storage='256k', when_full='wait')")
+    publisher.start(f"publish(newer, range({SENT})); newer.has_subscribers()")
+    harness.until(lambda: subscriber("s.poll(0.1)") or publisher.is_done(), "the other topic")
+    assert not publisher.result()
+
+
+def test_omitted_selector_of_older_client(bus):
+    """libbus 0.6.0 does not report which topics it has checked, and must not stall them all."""
+    bus.start()
+    with wire.Client(bus.socket) as client:
+        selector = {"subscriber_id": 1, "text": "^" + "x" * 300, "needs_all": 1}
+        call(client, "ReportPositions", selectors=[{**selector, "listed_index": ABSENT}])
+        assert Program(bus)(f"{WAITING}; publish(p, range({SENT})); p.has_subscribers()")
+
+
 def test_subscribers_of_one_connection(bus):
     """A subscriber that has yet to find the topic is awaited, even if another one on its connection
     has read everything. In Python, each would have its own connection."""
@@ -52,7 +90,8 @@ def test_subscribers_of_one_connection(bus):
     with wire.Client(bus.socket) as client:
 
         def report(subscribers):
-            selectors = [{"subscriber_id": n, "text": "news", "needs_all": 1} for n in subscribers]
+            selector = {"text": "news", "needs_all": 1, "listed_index": 0}
+            selectors = [{"subscriber_id": n, **selector} for n in subscribers]
             reader = {"topic": "news", "position": KEPT, "needs_all": 1}
             call(client, "ReportPositions", selectors=selectors, **reader)
 
@@ -168,6 +207,26 @@ def test_other_users(bus, writers):
     assert "of another user" in error and str(subscriber.process.pid) not in error
     got = subscriber(f"list(iter(lambda: numbers(s, 1)[0], {SENT - 1})), s.lost_messages()")
     assert ([number for number in got[0] if number >= 0], got[1]) == (list(range(SENT - 1)), 0)
+
+
+@pytest.mark.root
+def test_message_of_root(bus):
+    """Root's message ends a solo generation, and the next one begins, without a loss."""
+    bus.start()
+    define_news(bus)
+    publisher, subscriber = Program(bus, WRITER), Program(bus, READER)
+    subscriber("s = Subscriber('news')")
+    publisher("p = Publisher('news', when_full='wait'); p.wait_for_subscribers()")
+    publisher(f"publish(p, range({KEPT - 1}))")
+
+    bus.busctl("produce", "news", stdin=f"{KEPT - 1}\n")
+    publisher(f"publish(p, [{KEPT}])")
+    assert publisher("p._producer.path('news', 0).kind") == "direct"
+    publisher.start(f"publish(p, range({KEPT + 1}, {SENT}))")
+    assert "has not read" in Program(bus, WRITER).error(
+        f"{IMPATIENT}; impatient.publish(bytes(60000))"
+    )
+    expect_all(publisher, subscriber)
 
 
 @pytest.mark.parametrize("end", ["stop", "kill"])

@@ -303,6 +303,41 @@ class SubscriberTest(PubSubTest):
         with self.raises("TOPIC_AUTHORIZATION_FAILED"):
             by_name.poll(TIMEOUT)
 
+    def test_a_restored_right_repeats_no_message(self):
+        self.admin.create_topic(self.missing)
+        with self.as_user():
+            subscriber = self.subscriber(f"^{self.missing}")
+
+        for before, meanwhile in "ab", "cd":
+            self.publish(self.missing, before)
+            self.expect(subscriber, before)
+            with self.assertLogs("shmbus", "WARNING") as logs:
+                self.admin.alter_topic(
+                    self.missing, {"access.read": "self", "access.write": "self"}
+                )
+                harness.until(lambda: subscriber.poll(0.1) or logs.output, "the warning")
+
+            self.publish(self.missing, meanwhile)
+            self.admin.alter_topic(self.missing, {"access.read": "*"})
+            self.expect(subscriber, meanwhile)
+        self.assertEqual(subscriber.lost_messages(), 0)
+
+    def test_an_assignment_without_the_right_keeps_the_position(self):
+        self.admin.create_topic(self.missing)
+        pattern = [shmbus.TopicPartition(f"^{self.missing}")]
+        with self.as_user():
+            consumer = self.consumer({"assign.start": "new"})
+        consumer.assign(pattern)
+        self.publish(self.missing, "a")
+        self.expect(consumer, "a")
+
+        self.admin.alter_topic(self.missing, {"access.read": "self", "access.write": "*"})
+        consumer.assign(pattern)
+        self.assertEqual(consumer.assignment(), [])
+        self.admin.alter_topic(self.missing, {"access.read": "*"})
+        self.publish(self.missing, "b")
+        self.expect(consumer, "b")
+
     def test_wrong_arguments(self):
         with self.assertRaisesRegex(ValueError, r"group\.id.*Consumer\.subscribe\(\)"):
             self.subscriber(self.topic, settings={"group.id": "g"})
