@@ -40,11 +40,11 @@ check_name(const struct missing_topics *check, const char *name, bool create)
 }
 
 static bool
-has_match(const struct metadata_response *all, const regex_t *pattern)
+has_match(const struct metadata_response *all, const struct topic_pattern *pattern)
 {
     for (int32_t i = 0; i < all->topics_count; i++) {
         const struct metadata_response_topic *topic = &all->topics[i];
-        if (topic->name && !topic->is_internal && regexec(pattern, topic->name, 0, NULL, 0) == 0)
+        if (topic->name && !topic->is_internal && topic_pattern_matches(pattern, topic->name))
             return true;
     }
     return false;
@@ -58,13 +58,13 @@ check_pattern(struct missing_topics *check, const char *text)
         conn_call(check->bus->conn, API_METADATA, &request, 0, check->deadline_ns, &check->all) < 0)
         return;
 
-    regex_t pattern;
+    struct topic_pattern pattern;
     if (topic_pattern_compile(&pattern, text) < 0)
         return;
     if (!has_match(check->all->message, &pattern))
         client_warn(check->bus,
             "the consumer waits, because no topic matches %s: see " BUSCTL " topic list", text);
-    regfree(&pattern);
+    topic_pattern_fini(&pattern);
 }
 
 void

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "record/codec.h"
+#include "text/ascii.h"
 #include "text/memory_topic.h"
 #include "text/units.h"
 
@@ -127,7 +128,7 @@ parse_enum(const struct setting_def *def, const char *value, int *out)
     int number = 0;
     for (const char *at = def->choices; *at; number++) {
         size_t length = choice_length(at);
-        if (strlen(value) == length && strncasecmp(at, value, length) == 0) {
+        if (strlen(value) == length && ascii_equal_ignoring_case(at, value, length)) {
             *out = number;
             return 0;
         }

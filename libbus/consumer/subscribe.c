@@ -39,10 +39,10 @@ prepare_topic(struct bus_consumer *consumer, const char *topic)
     if (!topic_is_pattern(topic))
         return consumer_detect_service(consumer, topic);
 
-    regex_t pattern; /* the coordinator would accept more than bus_assign() does */
+    struct topic_pattern pattern; /* the coordinator would accept more than bus_assign() does */
     rc = topic_pattern_compile(&pattern, topic);
     if (rc == 0)
-        regfree(&pattern);
+        topic_pattern_fini(&pattern);
     return rc;
 }
 

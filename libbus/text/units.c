@@ -3,11 +3,12 @@
  */
 #include "text/units.h"
 
+#include "text/ascii.h"
+
 #include <ctype.h>
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
-#include <strings.h>
 
 #define DIGITS "0123456789"
 #define SECOND_US INT64_C(1000000)
@@ -64,7 +65,7 @@ static int64_t
 find_factor(const struct factor *table, const char *word, size_t length)
 {
     while (table->word &&
-           (strlen(table->word) != length || strncasecmp(table->word, word, length) != 0))
+           (strlen(table->word) != length || !ascii_equal_ignoring_case(table->word, word, length)))
         table++;
     return table->value;
 }

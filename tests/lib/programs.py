@@ -18,6 +18,13 @@ NEEDS = [pytest.mark.root, *tutorial.NEEDS]
 LOOP = harness.SOURCE / "tests/system/daemon/program_loop.py"
 
 
+def with_programs(test):
+    """Marks a case that uses a Program, in a file whose other cases do not."""
+    for mark in NEEDS:
+        test = mark(test)
+    return test
+
+
 def define(bus, text):
     path = bus.directory / "bus.conf"
     path.write_text(text)

@@ -11,9 +11,9 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "base/trace.h"
+#include "text/topic_pattern.h"
 
 #include <bus/bus.h>
-#include <regex.h>
 
 #define TOPIC_CHARACTERS "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789._-"
 
@@ -39,7 +39,7 @@ struct link {
     const char *prefix;           /* of the target topics; may be "" */
     const char *dead_letters;     /* a local topic, or NULL */
     const char *const *selectors; /* the names and patterns of the source topics */
-    regex_t *patterns;            /* for each selector that is one */
+    struct topic_pattern *patterns; /* for each selector that is one */
     size_t selector_count;
     int64_t rate;          /* bytes per second; 0: no limit */
     int64_t max_outage_ms; /* a longer outage is a problem */

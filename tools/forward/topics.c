@@ -101,8 +101,7 @@ is_selected(const struct link *link, const char *name)
         return false;
 
     for (size_t i = 0; i < link->selector_count; i++)
-        if (topic_is_pattern(link->selectors[i]) &&
-            regexec(&link->patterns[i], name, 0, NULL, 0) == 0)
+        if (topic_is_pattern(link->selectors[i]) && topic_pattern_matches(&link->patterns[i], name))
             return true;
     return is_named(link, name);
 }

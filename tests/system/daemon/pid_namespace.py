@@ -11,7 +11,7 @@ import harness
 import history
 import programs
 import pytest
-from programs import PANEL, SENSOR, Program
+from programs import PANEL, SENSOR, Program, with_programs
 
 IN_NEW_NAMESPACE = ["unshare", "--pid", "--fork", "--kill-child"]
 TRUST = f"direct = user:{SENSOR}"
@@ -66,12 +66,6 @@ def test_writer_in_other_namespace():
         assert reader.wait() == 0 and reader.count("read") == 20, reader.tail()
         history.expect_valid([local, isolated], bus.read_all("t"), min_acked=40)
         assert bus.stop() == 0, bus.busd.tail()
-
-
-def with_programs(test):
-    for mark in programs.NEEDS:
-        test = mark(test)
-    return test
 
 
 @with_programs

@@ -5,9 +5,11 @@ offset resets, log messages and counters."""
 import re
 import resource
 import signal
+import string
 import subprocess
 
 import harness
+import programs
 import pytest
 from group_member import Member, create_topic, poll_until, poll_until_error, send, start_bus
 from group_member import subscribed
@@ -77,7 +79,8 @@ def test_one_syntax(bus):
     for topic in names:
         create_topic(bus, topic, records=1)
     valid = r"^s\d ^s\D\d ^s\w+$ ^s\W ^sd|s1 ^(?:x|y)s ^s[\d.-]{2}$ ^s[^\w] ^s\-\d{1,} ^s\.1?"
-    for i, pattern in enumerate([*valid.split(), "^s[.]"]):
+    repeated = r"^s2{0}1 ^s2{2,}$ ^s(1|2){1,2}$ ^(s|x)+1$ ^s(|-)1 ^s(2*)*$ ^s[]d] ^s[^a-z1-]"
+    for i, pattern in enumerate([*valid.split(), *repeated.split(), "^s[.]"]):
         expected = sorted(name for name in names if re.match(pattern, name))
         for group in ([], ["-G", f"syntax{i}"]):
             printed = bus.busctl("consume", *group, "-e", "-f", "%t\\n", pattern).stdout
@@ -85,40 +88,46 @@ def test_one_syntax(bus):
     one = subscribed(bus, "group.id=syntax", topics="s1")
     one.do("unsubscribe")
     invalid = r"^(s)\1 ^s\b ^s+? ^s++ ^s{,2} ^s{x} ^(?i)s ^s)|(x ^[\.] ^[\w-z] ^[[.s.]] ^[s ^* ^s\ "
-    for pattern in [*invalid.split(), "^s[.-.]", "^[=s=]"]:
+    malformed = r"^(s ^s{} ^s{2,1} ^s{1,2,3} ^[z-a] ^[a-c-e] ^[a-\d] ^[[:nope:]] ^s[.-.] ^[=s=]"
+    for pattern in [*invalid.split(), *malformed.split()]:
         for command in (f"subscribe {pattern}", f"assign {pattern} 0 0"):
             one.expect_error(command, "INVALID_ARGUMENT", "invalid topic pattern")
     one.end()
 
 
-COSTLY_PATTERNS = {
-    "^((a{1,1000}){1,1000}){1,1000}": "2,000 operators",
-    "^a{0,4000}": "2,000 operators",
-    "^a{99999999999999999999}": "2,000 operators",
-    "^" + "a|" * 9000 + "a": "2,000 operators",
-    "|".join(["^a$"] * 2100): "2,000 operators",
-    "|".join(["^a?b?c?d?e"] * 1000): "2,000 operators",
-    "|".join(["^a" + "b?" * 1000] * 20): "2,000 operators",
-    "^(" + "|".join(["ab?c?d?e?"] * 1000) + ")*": "2,000 operators",
-    "^" + "(" * 30000 + "a" + ")" * 30000: "2,000 operators",
-    "^" + "(" * 25 + "a" + ")+" * 25: "2,000 operators",
-    "^(" + "a" * 30000 + "){500}": "100,000 characters",
-    "^" + "(a?)*" * 30: "two ways",
-    "^" + "(a?|b?)" * 60: "two ways",
-    "^" + "($.*^)" * 300: "^ and $",
-    "^(a?){0,250}": "two ways",
-    "^(" + "(a?)*(a?)*|" * 10 + "b)" + "b?" * 1000: "two ways",
-    "^(" + ("(a?)*" * 10 + "b|") * 24 + "b)": "two ways",
-    "^" + "((a?)*(a?)*|b)" * 15: "two ways",
-}
+OVERSIZED_PATTERNS = (
+    "^((a{1,1000}){1,1000}){1,1000}",
+    "^a{99999999999999999999}",
+    "^" + "(a{30000}){0}" * 500,
+    "^(" + "a" * 30000 + "){500}",
+)
+# With other matchers, each of these takes gigabytes or minutes.
+COSTLY_PATTERNS = (
+    "^a{0,4000}",
+    "^" + "a|" * 9000 + "a",
+    "|".join(["^a?b?c?d?e"] * 1000),
+    "|".join(["^a" + "b?" * 1000] * 20),
+    "^(" + "|".join(["ab?c?d?e?"] * 1000) + ")*",
+    "^" + "(" * 30000 + "a" + ")" * 30000,
+    "^" + "(" * 25 + "a" + ")+" * 25,
+    "^" + "(a?)*" * 30,
+    "^" + "(a?|b?)" * 60,
+    "^" + "($.*^)" * 300,
+    "^(a?){0,250}",
+    "^(" + "(a?)*(a?)*|" * 10 + "b)" + "b?" * 1000,
+    "^(" + ("(a?)*" * 10 + "b|") * 24 + "b)",
+    "^" + "((a?)*(a?)*|b)" * 15,
+    "^" + "(^|$)" * 5 + "a?" * 1950,
+    "^(a{1000}){100}",
+)
 
 
 def test_cost_of_patterns(bus):
-    """A pattern that would take gigabytes or minutes is rejected, and a list of names is not."""
+    """A pattern either takes little memory, or is rejected for its size."""
 
     def limit_memory():
         if not harness.SANITIZED:  # whose shadow memory counts as data
-            resource.setrlimit(resource.RLIMIT_DATA, (300 << 20,) * 2)
+            resource.setrlimit(resource.RLIMIT_DATA, (100 << 20,) * 2)
 
     def consume(pattern):
         return subprocess.run(
@@ -131,16 +140,51 @@ def test_cost_of_patterns(bus):
         )
 
     create_topic(bus, "cost499", records=1)
-    for pattern, reason in COSTLY_PATTERNS.items():
-        harness.expect_failure(consume(pattern), 2, "invalid topic pattern", reason)
+    for pattern in OVERSIZED_PATTERNS:
+        harness.expect_failure(consume(pattern), 2, "invalid topic pattern", "100,000 characters")
 
     names = "|".join(f"^cost{number}$" for number in range(1990))
+    grouped = "^(" + "|".join(f"cost{number}" for number in range(10000)) + ")$"
     families = "|".join(rf"^cost{number}(\..*)?$" for number in range(1990))
     prefixes = "|".join(f"^cost{number}(.*)?" for number in range(450, 500))
     others = r"^cos[a-z]{1,249}\d{1,249}$", r"^(\w*\.?)*499(.*)?$"
-    for pattern in names, families, prefixes, *others:
+    costly = [f"{pattern}never|^cost499" for pattern in COSTLY_PATTERNS]
+    for pattern in names, grouped, families, prefixes, *others, *costly:
         done = consume(pattern)
-        assert (done.returncode, done.stdout.count("\n")) == (0, 1), done
+        assert (done.returncode, done.stdout.count("\n")) == (0, 1), (pattern[:40], done.stderr)
+
+
+def make_turkish_locale(directory):
+    """Makes the locale "tr", in which i sorts after z, and is not the lower case of I."""
+    letters = [*string.ascii_lowercase.replace("i", ""), "i"]
+    pairs = ";".join(f"(<U{ord(c) - 32:04X}>,<U{ord(c):04X}>)" for c in letters[:-1])
+    order = "".join(f"<U{ord(c):04X}>\n" for c in letters)
+    (directory / "source").write_text(
+        f"LC_CTYPE\ntolower {pairs}\nEND LC_CTYPE\n"
+        f"LC_COLLATE\norder_start forward\n{order}UNDEFINED\norder_end\nEND LC_COLLATE\n"
+    )
+    characters = "".join(f"<U{n:04X}> \\x{n:02x}\n" for n in range(128))
+    (directory / "charmap").write_text(f"<code_set_name> ASCII\nCHARMAP\n{characters}END CHARMAP\n")
+    command = "localedef", "-c", "-i", "./source", "-f", "./charmap", "./tr"
+    subprocess.run(command, cwd=directory, capture_output=True, check=False)  # it warns
+
+
+@pytest.mark.needs("localedef")
+@programs.with_programs
+def test_locale(bus):
+    """The locale of a program changes neither what a pattern matches nor how settings are read."""
+    make_turkish_locale(bus.directory)
+    program = programs.Program(bus, 0)
+    program.run(f"import locale; os.environ['LOCPATH'] = '{bus.directory}'")
+    program.run("[locale.setlocale(part, 'tr') for part in (locale.LC_COLLATE, locale.LC_CTYPE)]")
+    assert program.run("locale.strcoll('i', 'z')") > 0
+
+    for name in "locale-imu", "locale-gps":
+        bus.busctl("topic", "create", name, "-p", 1)
+        bus.busctl("produce", name, stdin=f"{name}\n")
+    program.run("consumer = open_consumer('^locale-[a-z]+$')")
+    assert program.run("len(consumer.assignment())") == 2
+    program.run("shmbus.Producer({'direct': 'REQUIRE', 'buffer.memory': '1MIB'}).close()")
 
 
 def test_busctl_takes_patterns(bus):

@@ -89,7 +89,7 @@ bool consume_ranges_done(
 /** The topics that `consume` reads without a group. Empty when zeroed. */
 struct consume_topics {
     char **arguments;  /* the names and patterns; NULL-terminated; borrowed */
-    regex_t *patterns; /* owned */
+    struct topic_pattern *patterns; /* owned */
     size_t pattern_count;
     bool has_only_patterns;       /* each name stands for a pattern that matches only that name */
     bool reads_new_partitions;    /* see consume_ranges_assign(); the owner sets it */

@@ -32,7 +32,7 @@ is_pattern(const struct consume_topics *topics, const char *argument)
 
 /** Compiles a pattern, or a name as the pattern that matches only that name. */
 static int
-compile(regex_t *pattern, const char *argument)
+compile(struct topic_pattern *pattern, const char *argument)
 {
     if (topic_is_pattern(argument))
         return topic_pattern_compile(pattern, argument);
@@ -58,7 +58,7 @@ consume_topics_init(struct consume_topics *topics, char **arguments, bool has_on
         count++;
     *topics = (struct consume_topics){.arguments = arguments,
         .has_only_patterns = has_only_patterns,
-        .patterns = calloc(count + 1, sizeof(regex_t))};
+        .patterns = calloc(count + 1, sizeof(struct topic_pattern))};
     if (!topics->patterns)
         return err_no_memory();
 
@@ -100,7 +100,7 @@ consume_topics_fini(struct consume_topics *topics)
 {
     free_items(topics->items, topics->count);
     for (size_t i = 0; i < topics->pattern_count; i++)
-        regfree(&topics->patterns[i]);
+        topic_pattern_fini(&topics->patterns[i]);
     free(topics->patterns);
     *topics = (struct consume_topics){0};
 }
@@ -118,7 +118,7 @@ static bool
 matches(const struct consume_topics *topics, const char *name)
 {
     for (size_t i = 0; i < topics->pattern_count; i++)
-        if (regexec(&topics->patterns[i], name, 0, NULL, 0) == 0)
+        if (topic_pattern_matches(&topics->patterns[i], name))
             return !is_internal(name);
     return false;
 }
@@ -135,7 +135,7 @@ consume_topics_selects(const struct consume_topics *topics, const char *name)
 size_t
 consume_topics_rank(const struct consume_topics *topics, const char *name)
 {
-    const regex_t *pattern = topics->patterns;
+    const struct topic_pattern *pattern = topics->patterns;
     size_t i;
 
     for (i = 0; topics->arguments[i]; i++)
@@ -143,7 +143,7 @@ consume_topics_rank(const struct consume_topics *topics, const char *name)
             return i;
 
     for (i = 0; topics->arguments[i]; i++)
-        if (is_pattern(topics, topics->arguments[i]) && regexec(pattern++, name, 0, NULL, 0) == 0)
+        if (is_pattern(topics, topics->arguments[i]) && topic_pattern_matches(pattern++, name))
             break;
     return i;
 }
@@ -236,14 +236,14 @@ void
 consume_topics_note_unmatched(
     const struct ctl *ctl, const struct consume_topics *topics, bool waits)
 {
-    const regex_t *pattern = topics->patterns;
+    const struct topic_pattern *pattern = topics->patterns;
     for (char **argument = topics->arguments; *argument; argument++) {
         if (!is_pattern(topics, *argument))
             continue;
 
         bool has_match = false;
         for (size_t i = 0; i < topics->count && !has_match; i++)
-            has_match = regexec(pattern, topics->items[i].topic, 0, NULL, 0) == 0;
+            has_match = topic_pattern_matches(pattern, topics->items[i].topic);
         if (!has_match)
             ctl_note(ctl, "%s: no topic matches%s", *argument,
                 waits ? "; waiting for one to be created" : "");
