@@ -2,8 +2,11 @@
  * The zstd codec.
  */
 #include "base/err.h"
+#include "base/math.h"
 #include "record/codec_impl.h"
 
+#include <endian.h>
+#include <string.h>
 #include <zstd.h>
 #include <zstd_errors.h>
 
@@ -65,11 +68,38 @@ decompress_frames(const void *bytes, size_t n, size_t size, size_t limit_bytes, 
     }
 }
 
+/*
+ * Some builds of libzstd also decode the formats from before zstd 1.0. A batch in one of those
+ * would stop every reader with another build, so only the frames of RFC 8878 are accepted.
+ */
+[[nodiscard]] static int
+check_frames(const uint8_t *bytes, size_t n)
+{
+    while (n > 0) {
+        uint32_t magic = 0;
+        memcpy(&magic, bytes, min_size(n, sizeof magic));
+        magic = le32toh(magic);
+        if (magic != ZSTD_MAGICNUMBER &&
+            (magic & ZSTD_MAGIC_SKIPPABLE_MASK) != ZSTD_MAGIC_SKIPPABLE_START)
+            return codec_corrupt("zstd", "not a frame of zstd 1.0 or later");
+
+        size_t size = ZSTD_findFrameCompressedSize(bytes, n);
+        if (ZSTD_isError(size))
+            return zstd_failed(size);
+        bytes += size;
+        n -= size;
+    }
+    return 0;
+}
+
 static int
 zstd_decompress(const void *bytes, size_t n, size_t limit_bytes, struct buf *out)
 {
     if (n == 0)
         return codec_corrupt("zstd", "the input is empty");
+    int rc = check_frames(bytes, n);
+    if (rc < 0)
+        return rc;
 
     codec_thread_register_cleanup();
     if (!decompressor)

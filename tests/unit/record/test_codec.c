@@ -349,6 +349,27 @@ test_snappy_formats(void)
     buf_fini(&out);
 }
 
+/* Whether libzstd reads these depends on how it was built, so some readers could not. */
+static void
+test_zstd_legacy_frames(void)
+{
+#define CURRENT "\x28\xb5\x2f\xfd\x20\x05\x29\0\0hello"
+#define SKIPPABLE "\x53\x2a\x4d\x18\x01\0\0\0x"
+#define LEGACY "\x27\xb5\x2f\xfd\x20\x05\x40\0\x05hello\xc0\0\0" /* of zstd 0.7 */
+    static const char first[] = LEGACY, last[] = CURRENT SKIPPABLE LEGACY;
+    static const char valid[] = SKIPPABLE CURRENT SKIPPABLE CURRENT;
+    expect_text(CODEC_ZSTD, valid, sizeof valid - 1, "hellohello");
+
+    struct buf out;
+    buf_init(&out);
+    CU_ASSERT_EQUAL(codec_decompress(CODEC_ZSTD, first, sizeof first - 1, 1000, &out),
+        -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(
+        codec_decompress(CODEC_ZSTD, last, sizeof last - 1, 1000, &out), -BUS_ERR_CORRUPT_MESSAGE);
+    CU_ASSERT_EQUAL(out.length, 0);
+    buf_fini(&out);
+}
+
 static void
 test_zstd_frames(void)
 {
@@ -496,6 +517,7 @@ static const struct unit_case cases[] = {
     {"unknown codecs are rejected", test_unknown_codec},
     {"snappy is read raw and framed, written framed", test_snappy_formats},
     {"zstd frames with and without a size are read", test_zstd_frames},
+    {"zstd frames from before 1.0 are rejected", test_zstd_legacy_frames},
     {"gzip members are concatenated", test_gzip_members},
     {"lz4 frames have independent blocks", test_lz4_frame},
     {"a failed stream does not affect the next one", test_failure_leaves_no_state},
