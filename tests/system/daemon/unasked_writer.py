@@ -60,6 +60,16 @@ def test_cannot_map_later(bus, kind):
     assert Program(bus, PANEL).read("99") == ["first", *values]
 
 
+def test_cannot_use_pwrite(bus):
+    """A writer in a container that could only store into a segment on disk sends via busd."""
+    writer = start_writer(bus, "trusted in a container", memory=None)
+    writer.run("resource.setrlimit(resource.RLIMIT_FSIZE, (1 << 20, 1 << 20))")
+    writer.send("first", "second")
+
+    assert writer.path() != "direct"
+    assert Program(bus, PANEL).read("second") == ["first", "second"]
+
+
 @KINDS
 def test_loans(bus, kind):
     """Open loans hold up neither each other nor another process: {kind}."""

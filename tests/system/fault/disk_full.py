@@ -15,6 +15,7 @@ import subprocess
 
 import harness
 import history
+import programs
 import pytest
 import small_disk
 from small_disk import DISK_BYTES, Disk, bus_on_disk
@@ -213,6 +214,56 @@ def test_large_folio(kind, direct):
         assert bus.busctl("consume", "-e", "t").stdout.splitlines()[800:] == values
         assert "corrupt" not in bus.busd.err(), bus.busd.err()
         expect_disk_full(bus.worker("produce", "t", 1, 0, *SHORT_TIMEOUTS, *settings), "t-0")
+
+
+def start_deaf_container(bus):
+    """Returns a producer in a container for which any SIGBUS is fatal. It has sent to t."""
+    settings = {"acks": 1, "delivery.timeout.ms": 3000}
+    writer = programs.Program(bus, 0, container=True, settings=settings)
+    writer.send("first")
+    assert writer.path() == "direct"
+    writer.run("signal.signal(signal.SIGBUS, signal.SIG_DFL) and None")
+    return writer
+
+
+def expect_container_finds_disk_full(writer, disk):
+    def send_more():
+        disk.fill()  # Btrfs goes on freeing blocks
+        writer.begin("for _ in range(1000): p.send('t', bytes(2000))")
+        return writer.result()[1]
+
+    error = harness.until(send_more, "an error")
+    assert re.search("t-0.*(is full|No space)", error) and HINT.search(error), error
+
+
+@each_kind(FOLIO_FILE_SYSTEMS)
+@programs.with_programs
+def test_container_in_large_folio(kind):
+    """A producer in a container needs no handler of SIGBUS on a full {kind}."""
+    with bus_before_large_folio(kind) as (bus, disk, segment):
+        writer = start_deaf_container(bus)
+        cache_in_large_folios(segment)
+        disk.fill()
+
+        with bus.paused():
+            writer.send(*["x"] * 400, size=2000)
+        assert len(bus.busctl("consume", "-e", "t").stdout.splitlines()) == 1201
+        expect_container_finds_disk_full(writer, disk)
+
+
+@small_disk.needs("btrfs")
+@programs.with_programs
+def test_container_with_snapshot():
+    """A producer in a container needs no handler of SIGBUS on a full btrfs with a snapshot."""
+    with bus_on_disk("btrfs", 512 << 20) as (bus, disk):
+        bus.busctl("topic", "create", "t", "-p", "1")
+        writer = start_deaf_container(bus)
+        done = bus.run("btrfs", "subvolume", "snapshot", "-r", disk.path, disk.path / "copy")
+        assert done.returncode == 0, done
+        expect_container_finds_disk_full(writer, disk)
+
+
+test_container_with_snapshot.__test__ = "btrfs" in FILE_SYSTEMS  # it is collected only on request
 
 
 @small_disk.needs("btrfs")
