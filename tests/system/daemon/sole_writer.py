@@ -252,6 +252,32 @@ def test_enlarged_file(bus):
     assert Program(bus, PANEL).read("kept") == ["kept"]
 
 
+def test_shrunk_topic(bus):
+    """Lowering memory.bytes does not make busd accuse the writer, not even after a restart."""
+    witness = topic(name="witness", memory="256k")
+    define(bus, topic(memory="64m") + witness)
+    sensor = Program(bus, SENSOR)
+    sensor.send(*["x"] * 180, size=100_000)
+    sensor.send("x", topic="witness")
+
+    def expect_only_witness_accused():
+        """busd checks each topic once a second, so it checks t between two of these truncations."""
+        path = sensor.files("/witness-0/0")[0]
+        for _ in range(2):
+            os.truncate(path, 64 << 20)
+            harness.until(lambda: path.stat().st_size < 1 << 20, "the truncation")
+        assert "t-0: its sole writer" not in bus.busd.err(), bus.busd.err()
+        assert "has enlarged /dev/shm/" in bus.busd.err(), bus.busd.err()
+
+    define(bus, topic(memory="8m") + witness)
+    expect_only_witness_accused()
+
+    bus.kill()
+    bus.start()
+    bus.busctl("consume", "-e", "-f", "", "t", "witness")  # opens both logs
+    expect_only_witness_accused()
+
+
 def test_needs_no_disk():
     """Solo generations start and end while each flush of the disk fails, and outlast busd."""
     with harness.Bus() as bus:
