@@ -252,7 +252,11 @@ On Debian 13: apt-get install libraft-dev. On Debian 12 and Ubuntu, ./quickstart
 into build/raft; add that directory to PKG_CONFIG_PATH. Its source is the tag v0.22.1 of the project
 cowsql/raft. Do not use the development branch, which has the same number but another API.
 To build only the client library, use --disable-daemon. See docs/install.md.])])
-SHMBUS_NEED([LMDB], [lmdb], [LMDB], [liblmdb-dev])
+# busd verifies the pages of LMDB's files itself. Their format changes in 0.9.90, which precedes 1.0.
+PKG_CHECK_MODULES([LMDB], [lmdb < 0.9.90], [],
+    [lmdb_version=`$PKG_CONFIG --modversion lmdb 2>/dev/null`
+     AC_MSG_ERROR([busd needs LMDB 0.9, because 1.0 has another file format; found: ${lmdb_version:-none}.
+On Debian and Ubuntu: apt-get install liblmdb-dev. See docs/install.md.])])
 SHMBUS_NEED([UV], [libuv >= 1.40], [libuv], [libuv1-dev])
 SHMBUS_NEED([JANSSON], [jansson >= 2.10], [jansson], [libjansson-dev])
 SHMBUS_NEED([PCRE2], [libpcre2-8 >= 10.30], [PCRE2], [libpcre2-dev])

@@ -192,6 +192,24 @@ call_copy_table(struct env_call *call)
 
 /* ---- opening --------------------------------------------------------------------------------- */
 
+/*
+ * lmdb_verify() knows only the pages of LMDB 0.9, and would reject a file that a later library has
+ * written. Their format changes in 0.9.90, which precedes 1.0. configure has the same bound, but
+ * the shared library may have been replaced since.
+ */
+[[nodiscard]] static int
+check_library(void)
+{
+    int major, minor, patch;
+    mdb_version(&major, &minor, &patch);
+    if (MDB_VERINT(major, minor, patch) < MDB_VERINT(0, 9, 90))
+        return 0;
+    return err_set(BUS_ERR_DATA_VERSION,
+        "cannot store metadata with LMDB %d.%d.%d, whose file format busd does not know: run busd "
+        "with LMDB 0.9",
+        major, minor, patch);
+}
+
 static int
 verify_file(const struct env *env)
 {
@@ -262,9 +280,13 @@ env_open(struct env *env, MDB_txn **txn)
     pthread_mutex_init(&env->read_lock, NULL);
     pthread_mutex_init(&env->reserve_lock, NULL);
 
+    int rc = check_library();
+    if (rc < 0)
+        return rc;
+
     if (mkdir(env->dir, 0700) < 0 && errno != EEXIST)
         return err_sys(errno, "cannot create directory %s", env->dir);
-    int rc = verify_file(env);
+    rc = verify_file(env);
     if (rc >= 0)
         rc = open_lmdb(env);
     if (rc == 0)

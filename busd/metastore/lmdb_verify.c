@@ -474,6 +474,28 @@ check_tree(struct verifier *verifier, const struct tree *tree, bool sub_trees)
     return 0;
 }
 
+[[nodiscard]] static int
+fail_version(const struct verifier *verifier, uint32_t version)
+{
+    return err_set(BUS_ERR_DATA_VERSION,
+        "%s has LMDB format version %" PRIu32 ", but this busd reads version %" PRIu32
+        ", that of LMDB 0.9; start the busd that wrote it",
+        verifier->path, version, LMDB_DATA_VERSION);
+}
+
+/* A sound file of LMDB 1.0 is not corrupt. Its pages have a transaction id in their header. */
+[[nodiscard]] static int
+reject_meta_page(const struct verifier *verifier, uint64_t number, const uint8_t *page)
+{
+    struct {
+        uint32_t magic, version;
+    } later;
+    memcpy(&later, page + PAGE_HEAD_BYTES + sizeof(uint64_t), sizeof later);
+    if (later.magic == LMDB_MAGIC)
+        return fail_version(verifier, later.version);
+    return fail_corrupt(verifier, number, "not an LMDB meta page");
+}
+
 /** Reads and checks both meta pages, and stores the one with the latest transaction. */
 static int
 read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
@@ -488,12 +510,9 @@ read_meta_page(struct verifier *verifier, struct lmdb_meta_page *meta_page)
         memcpy(&both[i], page, sizeof both[i]);
         if (both[i].head.number != i || both[i].head.flags != PAGE_LMDB_META ||
             both[i].magic != LMDB_MAGIC)
-            return fail_corrupt(verifier, i, "not an LMDB meta page");
+            return reject_meta_page(verifier, i, page);
         if (both[i].version != LMDB_DATA_VERSION)
-            return err_set(BUS_ERR_DATA_VERSION,
-                "%s has LMDB format version %" PRIu32 ", but this busd reads version %" PRIu32
-                "; start the busd that wrote it",
-                verifier->path, both[i].version, LMDB_DATA_VERSION);
+            return fail_version(verifier, both[i].version);
 
         /* The first page is read with the smallest size, and gives the position of the second. */
         uint32_t bytes = both[i].free_pages.page_bytes;

@@ -125,6 +125,34 @@ def test_required_features(bus):
     expect_refusal(bus, "not case-sensitive")
 
 
+@pytest.mark.needs("cc")
+@pytest.mark.unsanitized("it preloads a library")
+def test_other_lmdb(bus):
+    """The first start rejects an LMDB with another file format, and leaves nothing in the way."""
+    library = bus.directory / "version.so"
+    source = """char *mdb_version(int *major, int *minor, int *patch)
+        { *major = 1, *minor = 0, *patch = 2; return "LMDB 1.0.2"; }"""
+    command = "cc", "-shared", "-fPIC", "-o", library, "-xc", "-"
+    subprocess.run(command, input=source, text=True, check=True)
+
+    env = bus.environment(extra={"LD_PRELOAD": str(library)})
+    expect_refusal(bus, "LMDB 1.0.2", "LMDB 0.9", env=env)
+    assert not list(bus.data.rglob("data.mdb"))
+    bus.start()
+    bus.busctl("topic", "create", "t")
+
+
+def test_sticky_segments(bus):
+    """A consumer reads the compressed records of a topic on disk whose files have a sticky bit."""
+    lines = ("x" * 2000 + "\n") * 5
+    bus.start()
+    bus.busctl("topic", "create", "t", "-p", 1)
+    bus.busctl("produce", "-X", "compression.type=zstd", "t", stdin=lines)
+
+    subprocess.run(["chmod", "-R", "+t", bus.partition_dir("t")], check=True)
+    assert bus.busctl("consume", "-e", "t").stdout == lines
+
+
 def test_optional_features(bus):
     """The other features of file systems and kernels have fallbacks."""
     missing = ("futex_waitv", "get_robust_list", "sched_setattr", "statx", "sync_file_range")

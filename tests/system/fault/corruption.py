@@ -773,6 +773,14 @@ def test_lmdb_version(template):
         expect_startup_error(bus, "data.mdb", "version", "start the busd that wrote it")
 
 
+def test_file_of_lmdb_1(template):
+    """A data.mdb of LMDB 1.0, whose pages have a longer header, is not called corrupt."""
+    with template.copy() as bus:
+        head = struct.pack("<QQHHIII", 0, 0, 0, 8, 0, 0xBEEFC0DE, 3)
+        patch(bus.data / "meta/data.mdb", 0, head)
+        assert "corrupt" not in expect_startup_error(bus, "data.mdb", "LMDB format version 3")
+
+
 def test_lmdb_flips(template):
     """A flipped bit in data.mdb is either harmless or makes busd exit with an error."""
     rng = random.Random(SEED)
