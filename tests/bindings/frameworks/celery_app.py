@@ -6,19 +6,20 @@ import os
 from unittest import mock
 
 import journal
-import shmbus
+import shmbus.celery
 from celery import Celery, chord
 from celery.exceptions import Ignore, Reject
 from kombu import Exchange, Queue
 from kombu.asynchronous import Hub
 from kombu.common import Broadcast
 
-URL = "shmbus.celery.broker:///shop"
+URL = "shmbus:///shop"
 NEWS = Exchange("news", type="topic")
 
 app = Celery("shop", broker=URL, backend=os.environ.get("RESULTS", f"file://{os.getcwd()}/results"))
 app.conf.update(
     control_queue_durable="DURABLE_CONTROL" in os.environ,
+    control_queue_exclusive="DURABLE_CONTROL" not in os.environ,
     beat_schedule={"tick": {"task": "celery_app.echo", "schedule": 0.2, "args": ["tick"]}},
     result_chord_retry_interval=0.1,
     task_queues=[
@@ -95,8 +96,9 @@ def bind(exchange, *queues):
             Queue(name, Exchange(exchange, type="topic"), "#")(connection).declare()
 
 
-def send_to(url, queue="celery", **options):
-    return Celery(broker=url, set_as_current=False).send_task(echo.name, queue=queue, **options).id
+def send_to(url, queue="celery", transport=None, **options):
+    sender = Celery(broker=url, broker_transport=transport, set_as_current=False)
+    return sender.send_task(echo.name, queue=queue, **options).id
 
 
 def send_raw(queue, body, **headers):

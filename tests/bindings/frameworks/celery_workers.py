@@ -11,7 +11,7 @@ import cluster
 import harness
 import pytest
 
-URL = "shmbus.celery.broker://"
+URL = "shmbus://"
 QUEUES = "celery,news:eu,light,all"
 GUIDE = (harness.SOURCE / "docs/frameworks.md").read_text()
 DEFINITIONS = re.search(r"(?s)```ini\n(.*?)```", GUIDE)[1]
@@ -232,6 +232,17 @@ def test_url(shop, send):
         send(f"send_to('{URL}example.org/0')")
 
 
+def test_dotted_url(shop, send):
+    """The URL of earlier releases works with broker_transport, and before kombu 5.7 without it."""
+    url = "shmbus.celery.broker:///dotted"
+    send(f"send_to('{url}', transport='shmbus.celery.broker')")
+    shop.wait_for_jobs("dotted.celery", "waiting", 1)
+
+    if send("__import__('kombu').VERSION[:2]") < [5, 7]:
+        send(f"send_to('{url}')")
+        shop.wait_for_jobs("dotted.celery", "waiting", 2)
+
+
 def test_stop_and_kill(shop, send):
     """A stop costs the prefetched tasks no attempt. After a kill, another worker runs them."""
     names = send_many(send, "hold", "moved", 4)
@@ -323,6 +334,18 @@ def test_errors(send):
         bus.start()
         with pytest.raises(RuntimeError, match="^OperationalError: .*(full|data.max.bytes)"):
             send(f"[send_to({url!r}, args=['x' * 1000000]) for _ in range(40)]")
+
+
+def test_fails_sooner(send):
+    """With the guide's settings, a send via a busd that has stopped fails with their timeout."""
+    query = re.search(r"`\?(\S*)`\s+to\s+fail\s+sooner", GUIDE)[1].replace("5000", "1000")
+    with harness.Bus() as bus:
+        bus.start()
+        url = f"{URL}?socket.path={bus.socket}&direct=never"
+        send(f"send_to('{url}&{query}')")
+        bus.kill()
+        with pytest.raises(RuntimeError, match="^OperationalError: .*delivery.timeout.ms"):
+            send(f"send_to('{url}&{query}', retry=False)")
 
 
 @pytest.mark.root

@@ -64,7 +64,7 @@ def _parse_url(url: str) -> tuple[str, dict[str, str]]:
     if parts.netloc not in ("", "localhost") or not re.fullmatch(r"[A-Za-z0-9._-]*", name):
         raise ValueError(
             "invalid broker URL: shmbus connects to the busd of this host, so write "
-            "shmbus.celery.broker:// or shmbus.celery.broker:///PREFIX?socket.path=PATH"
+            "shmbus:// or shmbus:///PREFIX?socket.path=PATH"
         )
     return f"{name}." if name else "", dict(urllib.parse.parse_qsl(parts.query))
 
