@@ -298,3 +298,20 @@ def test_held(bus):
         assert json.loads(done.stdout)["listeners"] == addresses["kafka_address"], done
         tool.popen.stdin.close()
         assert tool.wait() == 0, tool.tail()
+
+
+def test_definitions_of_a_cluster(bus):
+    """A sandbox checks and applies definitions with more replicas than its one broker can have."""
+    path = bus.directory / "cluster.conf"
+    heads = "[topic t]\nmin.insync.replicas = 2", "[table a]", "[queue q]", "[queue f]\ntopic = t"
+    heads += ("[service s]\nservers = user:1\ncallers = user:2, user:3",)
+    path.write_text("".join(f"{head}\nreplicas = 3\n" for head in heads))
+
+    script = f'for option in -n "" ""; do shmbusctl apply $option {path} || exit; done'
+    done = sandbox(bus, "--", "sh", "-c", script)
+    assert done.returncode == 0 and done.stdout.count("queue f: created") == 2, done
+    assert done.stderr.count("ignoring replicas") == 3, done
+
+    path.write_text("[topic t]\nreplicas = 33")
+    done = sandbox(bus, "--", "shmbusctl", "apply", "--dry-run", path)
+    harness.expect_failure(done, 1, "cluster.conf:2")

@@ -5,11 +5,27 @@
 
 #include "base/err.h"
 #include "busctl/apply/role.h"
+#include "busctl/sandbox/directory.h"
 
 #include <bus/security.h>
 #include <grp.h>
 #include <pwd.h>
+#include <stdlib.h>
 #include <string.h>
+
+int32_t
+apply_get_replicas(struct apply_run *run)
+{
+    int32_t replicas = (int32_t)definition_number(run->definition, KEY_REPLICAS);
+    const char *socket = run->ctl->socket ? run->ctl->socket : getenv("BUS_SOCKET");
+    if (replicas <= 1 || !socket || !sandbox_owns_socket(socket))
+        return replicas;
+
+    if (!run->logged_replicas)
+        ctl_note(run->ctl, "ignoring replicas = %d, because a sandbox has one broker", replicas);
+    run->logged_replicas = true;
+    return 1;
+}
 
 void
 apply_report_error(struct apply_run *run, unsigned line, int rc)

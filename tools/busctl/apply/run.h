@@ -24,7 +24,14 @@ struct apply_run {
 
     bool has_failed;    /* an error was reported, so the bus does not match the files */
     bool has_lost_busd; /* further requests would only wait for their timeouts */
+    bool logged_replicas; /* see apply_get_replicas() */
 };
+
+/**
+ * Returns the replicas of the current definition, or 0 if it names none. A sandbox checks the files
+ * of a cluster with its single broker, so there the result is at most 1, with a note.
+ */
+int32_t apply_get_replicas(struct apply_run *run);
 
 /** Reports a negative `rc` with the current error text, as an error in `line` of the file. */
 void apply_report_error(struct apply_run *run, unsigned line, int rc);

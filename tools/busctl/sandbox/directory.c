@@ -187,6 +187,14 @@ is_sandbox_name(const char *name)
            strspn(name + prefix, HEX_DIGITS) == digits;
 }
 
+bool
+sandbox_owns_socket(const char *path)
+{
+    const char *name = strstr(path, "/" NAME_PREFIX);
+    const char *end = name ? strchr(name + 1, '/') : NULL;
+    return end && strcmp(end, SANDBOX_BUS_SOCKET) == 0;
+}
+
 /** Stores the real path of `parent`. Returns an error if another user could replace its entries. */
 static int
 resolve_parent(const char *parent, char resolved[PATH_MAX])

@@ -36,4 +36,7 @@ int sandbox_dir_create(struct sandbox_dir *dir);
  */
 int sandbox_dir_remove(struct sandbox_dir *dir);
 
+/** Returns true if `path` has the form of the socket of a sandbox's busd. */
+bool sandbox_owns_socket(const char *path);
+
 #endif
