@@ -23,6 +23,7 @@ EXTRA_DIST += \
 	examples/hello/hello.rs \
 	examples/kafkajs/consumer.c \
 	examples/kafkajs/producer.js \
+	examples/node_calls/requester.js \
 	examples/production/door-monitor.service \
 	examples/production/door.conf \
 	examples/production/door@.service \

@@ -4,11 +4,13 @@ C++ have ThreadSanitizer, although the library does not."""
 
 import concurrent.futures
 import os
+import re
 import shutil
 import signal
 import sys
 
 import harness
+import how_to
 import pytest
 import toolchain
 
@@ -32,7 +34,7 @@ def tools():
 
 def test_all_are_covered():
     """Every example has a test."""
-    tested = {"frames", "hello", "kafkajs", "request_reply", "workers"}
+    tested = {"frames", "hello", "kafkajs", "node_calls", "request_reply", "workers"}
     tested |= {"exactly_once", "presence"}  # by bindings/python/tests
     tested |= {"dashboard"}  # by dashboard.py
     tested |= {"shop"}  # by shop.py
@@ -253,3 +255,69 @@ def test_kafkajs(tools):
     assert consumer.wait() == 0, consumer.tail()
     items = enumerate(("tea", "cake", "jam"))
     assert consumer.lines() == [f'order-{index} {{"item":"{item}"}}' for index, item in items]
+
+
+def run_node(tools, code):
+    """Runs JavaScript that uses @platformatic/kafka, and returns its lines of output."""
+    if not shutil.which("node") or not os.path.isdir(tools.env["NODE_PATH"] + "/@platformatic"):
+        pytest.skip(harness.not_installed("@platformatic/kafka"))
+    address = "%s:%d" % tools.bus.kafka()[0]
+    code = code.replace("127.0.0.1:9092", address)
+    return tools.run("node", "-e", code, BUS_KAFKA_ADDRESS=address).splitlines()
+
+
+def guide_code(word):
+    """Returns the JavaScript in the guide to Kafka clients that contains a word."""
+    blocks = re.findall(r"(?s)```js\n(.*?)```", how_to.read("kafka-clients"))
+    (block,) = [each for each in blocks if word in each]
+    return block
+
+
+def test_node_calls(tools):
+    """Node.js calls a service in one line, gets each reply or error, and leaves no group."""
+    groups = {group["group"] for group in tools.bus.json("group", "list")}
+    server = tools.spawn(
+        *(tools.bus.program("busctl"), "reply", "--lines", "--concurrency", "16", "shout"),
+        *("--", "node", EXAMPLES / "any_language/server.js"),
+    )
+    for topic in "silent", "silent.replies":
+        tools.bus.busctl("topic", "create", topic)
+    server.until(lambda _: "serving" in server.err(), "the server")
+
+    module = EXAMPLES / "node_calls/requester.js"
+    first, rest = guide_code("call(").replace("./requester.js", str(module)).split("\n", 1)
+    code = """
+        const { Requester } = require('%s');
+        const show = (error) => console.log(error.message);
+        await using shout = new Requester('shout');
+        const words = Array.from({ length: 50 }, (_, n) => `w${n}`);
+        console.log((await Promise.all(words.map((word) => shout.request(word)))).join());
+        await shout.request('').catch(show);
+        console.log(String(await shout.request(Buffer.from('again'))));
+        await call('silent', 'x', { timeout: 100 }).catch(show);
+        await call('missing', 'x', { retries: 0 }).catch(show);
+    """
+    lines = run_node(tools, f"{first}\n(async () => {{ {rest} {code % module} }})();")
+    assert lines[:2] == ["HELLO", ",".join(f"W{n}" for n in range(50))], lines
+    assert lines[2:4] == ["shout: Error: nothing to shout", "AGAIN"], lines
+    assert lines[4].startswith("silent: no reply") and lines[5].startswith("missing: "), lines
+    assert {group["group"] for group in tools.bus.json("group", "list")} <= groups | {"shout"}
+    assert "missing" not in tools.bus.busctl("topic", "list").stdout
+
+
+def test_platformatic_keys(tools):
+    """The guide's producer for @platformatic/kafka partitions like libbus, and loses no record."""
+    tools.bus.busctl("topic", "create", "keys", "-p", 5)
+    tools.bus.busctl("produce", "-k", ":", "keys", stdin="".join(f"{n}:c\n" for n in range(150)))
+    code = """
+        const record = (n) => ({ topic: 'keys', key: Buffer.from(`${n}`), value: Buffer.of(106) });
+        const send = (...keys) => producer.send({ messages: keys.map(record), idempotent: true });
+        send(...Array(150).keys())
+          .then(() => Promise.all([send(0), send(0), send(0)]))
+          .finally(() => producer.close());
+    """
+    run_node(tools, guide_code("compatibilityPartitioner") + code)
+
+    records = tools.bus.json("consume", "-e", "keys")
+    assert len(records) == 303
+    assert len({(record["key"], record["partition"]) for record in records}) == 150
