@@ -5,7 +5,18 @@ import signal
 import subprocess
 import sys
 
-from support import BusTest
+from support import SOURCE, TIMEOUT, BusTest
+
+# libbus warns a second later, from a thread of its own.
+HANGING_MEMBER = """
+    import logging, os, sys, threading, time
+    def hang():
+        settings = {"max.poll.interval.ms": 1000, "enable.auto.commit": False}
+        consumer = shmbus.Consumer({"group.id": str(os.getpid()), **settings})
+        consumer.subscribe([topic])
+        consumer.poll()
+        return consumer
+"""
 
 
 class ProcessTest(BusTest):
@@ -186,3 +197,57 @@ class ProcessTest(BusTest):
         )
 
         self.assertEqual(self.values(), [b"first", b"second"])
+
+    def test_a_warning_is_logged_without_a_further_call(self):
+        """A forked child gets its own warnings, although its parent was about to log one."""
+        self.fill(b"x")
+        code = f"""
+    import logging.handlers, queue
+    from waiting import wait_until
+    records = queue.Queue()
+    logging.getLogger().addHandler(logging.handlers.QueueHandler(records))
+    consumer, admin = hang(), shmbus.AdminClient()
+    wait_until(lambda: not admin.describe_group(str(os.getpid())).members, {TIMEOUT})
+    if os.fork() == 0:
+        records.queue.clear()
+        consumer = hang()
+    else:
+        assert os.wait()[1] == 0
+    message = records.get(timeout={TIMEOUT}).getMessage()
+    print(message.startswith(f"group {{os.getpid()}}: leaving"))
+    wait_until(lambda: threading.active_count() == 1, {TIMEOUT})
+"""
+        self.assertEqual(self.run_hanging(code), "True\nTrue\n")
+
+    def test_a_handler_or_filter_of_the_program_runs_only_on_its_thread(self):
+        self.fill(b"x")
+        code = f"""
+    from waiting import wait_until
+    import logging.handlers
+    def show(record):
+        print(threading.current_thread().name, record.getMessage())
+    class Own(logging.Handler):
+        emit = staticmethod(show)
+    filtered = logging.StreamHandler()
+    filtered.addFilter(show)
+    handlers = [Own(), filtered, logging.handlers.MemoryHandler(1, target=Own())]
+
+    forward, calls = shmbus._client.forward_late_logs, []
+    def with_each_handler(connections):
+        for handler in handlers:
+            logging.getLogger().handlers = [handler]
+            forward(connections)
+        calls.append(connections)
+    shmbus._client.forward_late_logs = with_each_handler
+
+    consumer = hang()
+    wait_until(lambda: calls, {TIMEOUT})
+    consumer.close()
+"""
+        self.assertRegex(
+            self.run_hanging(code), r"\AMainThread .* leaving .*\n(MainThread .*\n)*\Z"
+        )
+
+    def run_hanging(self, code):
+        path = f"    import sys; sys.path.append({str(SOURCE / 'tests/lib')!r})"
+        return self.run_script(path + HANGING_MEMBER + code)
