@@ -11,6 +11,7 @@ from unittest import mock
 
 from support import TIMEOUT, BusTest, shmbus
 from test_asyncio import in_loop
+from waiting import let_time_pass, wait_until
 
 COUNT = 2000
 
@@ -202,3 +203,54 @@ class PollTest(BusTest):
         server.stop()
         await task
         self.assertLess(polls.qsize() + replies.call_count, 30)
+
+
+class PaceTest(BusTest):
+    """tests/unit/client/test_poll_pace.c has the rules themselves."""
+
+    def setUp(self):
+        super().setUp()
+        self.fill(*[b"x"] * COUNT)
+
+    def await_leave(self):
+        def is_empty():
+            return "Empty" in self.bus.busctl("group", "describe", self.topic).stdout
+
+        wait_until(is_empty, TIMEOUT, "the member to leave")
+
+    def test_a_loop_without_a_timeout_starts_with_one_record(self):
+        member = self.member({"auto.commit.interval.ms": 60000})
+        self.assertEqual([len(member.consume(100)) for _ in range(5)], [1, 8, 64, 100, 100])
+
+    @in_loop
+    async def test_so_does_a_coroutine_whose_first_wait_was_cancelled(self):
+        member = self.member({"auto.commit.interval.ms": 60000})
+        with self.bus.paused(), self.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(member.consume_async(100), 0.01)
+        sizes = [len(await member.consume_async(100)) for _ in range(5)]
+        self.assertEqual(sizes, [1, 8, 64, 100, 100])
+
+    def test_other_consumers_get_a_whole_first_poll(self):
+        self.assertEqual(len(self.member().consume(100, TIMEOUT)), 100)
+        self.assertEqual(len(self.reader({"group.id": "reader"}).consume(100)), 100)
+        for name, value in ("max.poll.records", 100), ("enable.auto.commit", False):
+            self.assertEqual(len(self.member({"group.id": name, name: value}).consume(100)), 100)
+
+    def test_a_slow_loop_gets_small_polls(self):
+        member = self.member({"auto.commit.interval.ms": 0})
+        member.consume(100)
+        let_time_pass(0.5)
+        self.assertLessEqual(len(member.consume(100)), 2)
+
+    def test_polls_shrink_only_after_an_overrun_that_repeats_records(self):
+        member = self.member({"max.poll.interval.ms": 1000, "enable.auto.commit": False})
+        self.assertEqual(len(member.consume(100, TIMEOUT)), 100)
+        member.commit()
+
+        with self.assertLogs("shmbus", "WARNING"):
+            self.await_leave()
+            self.assertEqual(len(member.consume(100, TIMEOUT)), 100)
+            self.await_leave()
+            repeated = member.consume(100, TIMEOUT)
+        self.assertEqual(repeated[0].offset(), 100)
+        self.assertLessEqual(len(repeated), 50)

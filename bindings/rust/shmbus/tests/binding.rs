@@ -906,7 +906,8 @@ fn a_commit_needs_a_choice_of_who_commits() -> Result<()> {
 fn stop_repeats_nothing() -> Result<()> {
     let f = Fixture::with_three("stop")?;
     for (reads_len, expected) in [(false, &[0][..]), (true, &[1, 2])] {
-        let mut consumer = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
+        let config = Config::new().set("group.id", f.name).set("max.poll.records", 3);
+        let mut consumer = Consumer::new(&f.bus, &config)?;
         consumer.subscribe(&[f.name])?;
 
         let (stopper, mut seen) = (consumer.stopper(), Vec::new());
@@ -922,6 +923,15 @@ fn stop_repeats_nothing() -> Result<()> {
         drop(consumer);
         stopper.stop();
     }
+    Ok(())
+}
+
+#[test]
+fn member_starts_with_one_record() -> Result<()> {
+    let f = Fixture::with_three("pace")?;
+    let mut consumer = Consumer::new(&f.bus, &Config::new().set("group.id", f.name))?;
+    consumer.subscribe(&[f.name])?;
+    assert_eq!(consumer.poll(None)?.len(), 1);
     Ok(())
 }
 
@@ -1039,7 +1049,8 @@ fn saved_positions() -> Result<()> {
     fails(ErrorCode::INVALID_ARGUMENT, consumer.restore_position(name, 0, "1"));
 
     let (store, stored) = mpsc::channel();
-    let mut member = Consumer::new(&f.bus, &Config::new().set("group.id", name))?;
+    let config = Config::new().set("group.id", name).set("max.poll.records", 3);
+    let mut member = Consumer::new(&f.bus, &config)?;
     member.on_rebalance(move |change| {
         if change.event() == RebalanceEvent::Assigned {
             return change.restore_position(name, 0, &saved).unwrap();
