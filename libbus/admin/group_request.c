@@ -98,6 +98,11 @@ group_partition_error(const char *group, const char *topic, int32_t partition, i
     case BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC:
         return err_set(BUS_ERR_GROUP_SUBSCRIBED_TO_TOPIC,
             "group %s has members subscribed to topic %s: stop them, then try again", group, topic);
+    case BUS_ERR_UNSTABLE_OFFSET_COMMIT:
+        return err_set(BUS_ERR_UNSTABLE_OFFSET_COMMIT,
+            "group %.100s: an open transaction has an offset of %.200s-%d: try again when it has "
+            "ended; see " BUSCTL " transaction list",
+            group, topic, partition);
     default:
         return err_prefix(
             conn_server_error(wire, NULL), "group %.100s, %.200s-%d", group, topic, partition);

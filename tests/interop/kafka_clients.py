@@ -660,6 +660,34 @@ def test_group_with_libbus(broker):
     check_group(broker, ["libbus", "libbus", first_available(CLIENTS)])
 
 
+@pytest.mark.parametrize(
+    "client, protocol",
+    [
+        ("confluent", "range"),
+        ("confluent", "cooperative-sticky"),
+        ("current-librdkafka", "consumer"),
+        ("kafkajs", "range"),
+    ],
+)
+def test_live_reset(broker, client, protocol):
+    """{client}, {protocol}: a running member continues at the offset of a live reset."""
+    topic = group = f"live-{client}-{protocol}"
+    bus = broker.bus
+    bus.busctl("topic", "create", topic)
+    bus.busctl("produce", topic, stdin="a\nb\nc\n")
+    work = {"protocol" if protocol == "consumer" else "assignor": protocol}
+    member = broker.start(client, "group", group=group, topics=[topic], **work)
+
+    def is_at_end():
+        return (group, 0) in [(row["group"], row["lag"]) for row in bus.json("group", "list")]
+
+    harness.until(is_at_end, "the last commit", 60, member.tail)
+    bus.busctl("group", "reset", group, "--to", "shift", -2, "--live", "--execute")
+    harness.until(is_at_end, "the commit after the reset", 60, member.tail)
+    assert seen_values([member]) == [encode(c.encode()) for c in "abcbc"], member.tail()
+    assert member.stop() == 0, member.tail()
+
+
 @each_client()  # it fails in this case with any broker
 def test_offset_before_log_start(broker, client):
     """{client}: a committed offset before the log start.

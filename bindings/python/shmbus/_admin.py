@@ -325,16 +325,22 @@ class AdminClient(ReopeningClient):
         """Returns the committed offsets of a group and their lag, by topic and partition."""
         return [GroupOffset(*each) for each in self._call(_native.fetch_commits, group)]
 
-    def alter_group_offsets(self, group: str, offsets: Iterable[TopicPartition]) -> None:
-        """Sets committed offsets of a group. Raises NON_EMPTY_GROUP if it has members."""
-        self._call(_native.change_commits, group, to_tuples(offsets), False)
+    def alter_group_offsets(
+        self, group: str, offsets: Iterable[TopicPartition], *, live: bool = False
+    ) -> None:
+        """Sets committed offsets of a group. Raises NON_EMPTY_GROUP if it has members.
+
+        With `live`, it also moves a running consumer group. The owners of the partitions join it
+        again, and a commit of theirs fails in between.
+        """
+        self._call(_native.change_commits, group, to_tuples(offsets), False, live)
 
     def delete_group_offsets(self, group: str, partitions: Iterable[TopicPartition]) -> None:
         """Deletes committed offsets of a group. Raises GROUP_SUBSCRIBED_TO_TOPIC while in use.
 
         A share group loses them in all partitions of those topics.
         """
-        self._call(_native.change_commits, group, to_tuples(partitions), True)
+        self._call(_native.change_commits, group, to_tuples(partitions), True, False)
 
     # ---- jobs -----------------------------------------------------------------------------------
 

@@ -392,15 +392,16 @@ fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
     return list;
 }
 
-/* change_commits(connection, group, tuple of (topic, partition, offset), delete) */
+/* change_commits(connection, group, tuple of (topic, partition, offset), delete, live) */
 static PyObject *
 change_commits(PyObject *Py_UNUSED(module), PyObject *args)
 {
     struct bus *bus;
     const char *group;
     PyObject *tuple;
-    int deletes, rc;
-    if (!PyArg_ParseTuple(args, "O&sO!p", to_bus, &bus, &group, &PyTuple_Type, &tuple, &deletes))
+    int deletes, is_live, rc;
+    if (!PyArg_ParseTuple(
+            args, "O&sO!pp", to_bus, &bus, &group, &PyTuple_Type, &tuple, &deletes, &is_live))
         return NULL;
 
     size_t count = (size_t)PyTuple_Size(tuple);
@@ -417,7 +418,9 @@ change_commits(PyObject *Py_UNUSED(module), PyObject *args)
         changes[i].offset = offset;
     }
 
-    WITHOUT_GIL(rc, (deletes ? bus_commits_delete : bus_commits_set)(bus, group, changes, count));
+    int (*set)(struct bus *, const char *, struct bus_commit_change *, size_t) =
+        is_live ? bus_commits_set_live : bus_commits_set;
+    WITHOUT_GIL(rc, (deletes ? bus_commits_delete : set)(bus, group, changes, count));
     free(changes);
     return none_or_error(rc);
 }

@@ -91,6 +91,17 @@ class AdminTest(BusTest):
         with self.raises("GROUP_ID_NOT_FOUND"):
             admin.describe_group(group)
 
+    def test_live_reset(self):
+        admin, group = self.admin, self.topic
+        self.fill(b"0", b"1")
+
+        with self.member() as member:
+            self.assertEqual([member.poll(TIMEOUT).value() for _ in range(2)], [b"0", b"1"])
+            with self.raises("NON_EMPTY_GROUP"):
+                admin.alter_group_offsets(group, [self.at(1)])
+            admin.alter_group_offsets(group, [self.at(1)], live=True)
+            self.assertEqual(member.poll(TIMEOUT).value(), b"1")
+
     def test_share_groups(self):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1", b"2")

@@ -28,7 +28,7 @@ SOURCE_WRITE = "after:pwrite@/topics/source:1+:hold"
 SLOW_FLUSH = "before:fdatasync@/topics/source:1+:delay:300"
 HUNG_FLUSH = "before:fdatasync@/topics/source:1+:hold"
 UNCOMMITTED, COMMITTED, DURABLE = range(3)
-ILLEGAL_GENERATION, TRANSACTION_ABORTABLE = 22, 120
+ILLEGAL_GENERATION, UNKNOWN_MEMBER_ID, TRANSACTION_ABORTABLE = 22, 25, 120
 numbers = itertools.count()
 
 # The cluster that all cases share. running_cluster() sets these.
@@ -164,6 +164,24 @@ def test_offset_commits():
         with source.must_flush() as end:
             producer.send_offset(source.name, source.name, end)
         assert producer.commit() == 0
+
+
+def test_live_reset():
+    """A commit that waits for its records cannot overwrite a live reset from another broker."""
+    source = Source(first)
+    name = source.name
+    member = wire_member.Member(coordinator, "member", name, name, session_ms=60000)
+    member.start_join()
+    assert member.read_join()[0] == 0
+    member.send_sync({member.id: ""})
+    assert member.read_sync() == 0
+
+    end = source.append()
+    with fault(first, HUNG_FLUSH):
+        parked = pool.submit(member.commit, end)
+        second.busctl("group", "reset", name, name, "--to", "beginning", "--live", "--execute")
+    assert parked.result() == UNKNOWN_MEMBER_ID
+    assert member.committed() == 0
 
 
 def test_jobs():

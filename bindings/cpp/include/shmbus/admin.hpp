@@ -295,6 +295,16 @@ public:
         change_offsets(bus_commits_set, group, offsets);
     }
 
+    /**
+     * Like set_group_offsets(), but also moves a running consumer group. The owners of the
+     * partitions join it again, and a commit of theirs fails in between.
+     */
+    void set_group_offsets_live(
+        const std::string &group, const std::vector<TopicPartition> &offsets) const
+    {
+        change_offsets(bus_commits_set_live, group, offsets);
+    }
+
     /** Deletes a group's committed offsets in these partitions; a share group's by topic. */
     void delete_group_offsets(
         const std::string &group, const std::vector<TopicPartition> &partitions) const

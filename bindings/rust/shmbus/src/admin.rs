@@ -592,6 +592,12 @@ impl Admin {
         self.change_offsets(sys::bus_commits_set, group, offsets)
     }
 
+    /// Like [`Admin::set_group_offsets`], but also moves a running consumer group. The owners of
+    /// the partitions join it again, and a commit of theirs fails in between.
+    pub fn set_group_offsets_live(&self, group: &str, offsets: &[TopicPartition]) -> Result<()> {
+        self.change_offsets(sys::bus_commits_set_live, group, offsets)
+    }
+
     /// Deletes a group's committed offsets in the given partitions, whose offsets are ignored.
     /// A share group loses them in all partitions of those topics.
     pub fn delete_group_offsets(&self, group: &str, partitions: &[TopicPartition]) -> Result<()> {

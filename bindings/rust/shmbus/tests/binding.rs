@@ -527,6 +527,22 @@ fn administration() -> Result<()> {
 }
 
 #[test]
+fn live_reset() -> Result<()> {
+    let name = "live_reset";
+    let fixture = Fixture::with_three(name)?;
+    let admin = fixture.bus.admin();
+    let mut consumer = Consumer::new(&fixture.bus, &Config::new().set("group.id", name))?;
+    consumer.subscribe(&[name])?;
+    first(&mut consumer)?;
+
+    let offsets = [TopicPartition::new(name, 0, 2)];
+    fails(ErrorCode::NON_EMPTY_GROUP, admin.set_group_offsets(name, &offsets));
+    admin.set_group_offsets_live(name, &offsets)?;
+    assert_eq!(admin.group_offsets(name)?[0].position, offsets[0]);
+    Ok(())
+}
+
+#[test]
 fn latest_value() -> Result<()> {
     let fixture = Fixture::with_three("latest_value")?;
     let mut consumer = Consumer::new(&fixture.bus, &Config::new().set("consume.mode", "latest"))?;

@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * Live resets: an OffsetCommit with the private tag RemovesOwners moves a group that has members.
+ *
+ * busd queues the offsets, and then removes the owners of their partitions, which join again. From
+ * then on, it rejects their commits. The next assignment is stored in the same partition of the
+ * state log, after the offsets, so no member that receives it can fetch an old offset.
+ *
+ * Thread: event loop. No function blocks.
+ */
+#ifndef API_GROUP_LIVE_RESET_H
+#define API_GROUP_LIVE_RESET_H
+
+#include <stddef.h>
+
+struct api_request;
+struct offset_commit_request;
+struct offsets_item;
+struct owned_partition;
+struct wait_list;
+
+/** Returns true if a commit is a live reset, of a group that allows one. */
+bool live_reset_applies(const struct api_request *r, const struct offset_commit_request *request);
+
+/**
+ * Returns the list on which to wait for a transaction that has an offset in one of the partitions,
+ * or NULL if there is none. Its commit would overwrite the reset.
+ */
+struct wait_list *live_reset_find_transaction(
+    const struct api_request *r, const char *group, const struct offsets_item *items, size_t count);
+
+/**
+ * Returns the partitions of the items, in the request's arena, or NULL if out of memory. Call it
+ * before the offsets are queued, because nothing may fail after that.
+ */
+struct owned_partition *live_reset_list_partitions(
+    struct api_request *r, const struct offsets_item *items, size_t count);
+
+/** Removes the owners of those partitions, whose offsets have just been queued. */
+void live_reset_remove_owners(
+    struct api_request *r, const char *group, struct owned_partition *partitions, size_t count);
+
+#endif
