@@ -2,6 +2,7 @@
  * Passes each call of replication/calls.def to the component that serves it.
  */
 #include "api/admin/group_config.h"
+#include "api/group/oldest_record.h"
 #include "api/request/leader_wait.h"
 #include "api/status/renewal.h"
 #include "base/err.h"
@@ -118,6 +119,13 @@ serve_group_topics(
     struct broker *b, struct peer_caller caller, const struct group_topics_call *call)
 {
     group_config_serve_topics(b->api, caller, call);
+}
+
+static void
+serve_group_oldest(
+    struct broker *b, struct peer_caller caller, const struct group_oldest_call *call)
+{
+    oldest_record_serve(b->api, caller, call);
 }
 
 static void

@@ -9,6 +9,7 @@
  */
 #include "api/group/membership.h"
 #include "api/group/group_authorize.h"
+#include "api/group/progress.h"
 #include "api/group/unread_records.h"
 #include "api/request/checks.h"
 #include "api/request/handlers.h"
@@ -619,6 +620,8 @@ leave_group(struct api_request *r, const char *member_id, const char *instance_i
                              : coordinator_check_member(r, &ref);
     if (error)
         return error;
+
+    progress_note_leave(r, request->group_id, member_id);
     return leave_or_expire(all_groups(r), request_now_ms(r), &ref, REMOVAL_REQUESTED);
 }
 

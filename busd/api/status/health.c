@@ -5,6 +5,7 @@
  */
 #include "api/status/health.h"
 
+#include "api/group/oldest_record.h"
 #include "api/request/handlers.h"
 #include "api/status/health_survey.h"
 #include "base/err.h"
@@ -43,6 +44,7 @@ health_check(
     health_check_partitions(&s);
     health_check_progress(&s);
     health_check_groups(&s);
+    health_check_stuck_groups(&s);
     health_check_links(&s);
     health_check_queues(&s);
     health_check_transactions(&s);
@@ -106,22 +108,22 @@ has_hidden_topic(const struct api_request *r)
     return false;
 }
 
-int
-handle_describe_health(struct api_request *r)
+static int
+respond_with_report(struct api_request *r)
 {
-    const struct describe_health_request *request = r->message;
     struct describe_health_response *out = r->response;
-    int rc = request->acknowledge ? acknowledge_losses(r) : 0;
-    if (rc < 0) {
-        out->error_code = request_error_code(r, rc);
-        out->error_message = request_error_text(r);
-        return HANDLED_DONE;
-    }
-
     struct health_report report;
-    rc = health_check(r->api, r->session, &r->arena, &report);
+    int rc = health_check(r->api, r->session, &r->arena, &report);
     if (rc < 0)
         return rc;
+
+    /* An operator runs this once, so wait for the other brokers, and check again. */
+    if (report.has_queries && !r->wake) {
+        r->wake = respond_with_report;
+        r->deadline_ms = request_now_ms(r) + OLDEST_QUERY_TIMEOUT_MS;
+        request_wait(r, &r->api->leader_query_waiters);
+        return HANDLED_PARKED;
+    }
 
     out->is_partial = report.is_partial || has_hidden_topic(r);
     out->problems = wire_array(&describe_health_response_problem_schema, &r->arena, report.count);
@@ -136,4 +138,18 @@ handle_describe_health(struct api_request *r)
             .message = report.problems[i].message,
             .hint = report.problems[i].hint};
     return HANDLED_DONE;
+}
+
+int
+handle_describe_health(struct api_request *r)
+{
+    const struct describe_health_request *request = r->message;
+    struct describe_health_response *out = r->response;
+    int rc = request->acknowledge ? acknowledge_losses(r) : 0;
+    if (rc < 0) {
+        out->error_code = request_error_code(r, rc);
+        out->error_message = request_error_text(r);
+        return HANDLED_DONE;
+    }
+    return respond_with_report(r);
 }

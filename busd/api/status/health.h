@@ -43,11 +43,13 @@ struct health_report {
     struct health_problem *problems; /* the most severe first */
     size_t count;
     bool is_partial; /* it covers only topics, because the user may not describe the cluster */
+    bool has_queries; /* it has started queries, with whose results a later report may find more */
 };
 
 /**
  * Lists the problems that `session` may see, or all of them if it is NULL. The report lives in
- * `arena`. Returns 0 or NO_MEMORY. Blocks: for statfs(); it opens no log.
+ * `arena`. Returns 0 or NO_MEMORY. Blocks: for statfs(). It opens only the log of a partition
+ * with unread records that a group has left without an owner.
  */
 int health_check(
     struct api *api, struct session *session, struct arena *arena, struct health_report *report);

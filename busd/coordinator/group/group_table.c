@@ -87,6 +87,7 @@ groups_add(struct groups *groups, const char *id, const char *user)
     }
 
     group->id = copy;
+    group->progress.item_count = &groups->progress_items;
     group->sync_ms = group->save_retry_ms = group->unstable_since_ms = INT64_MAX;
     groups->count++;
     fair_quota_charge(&groups->memory, &group->memory, user, own_bytes(group));
@@ -119,6 +120,7 @@ groups_remove(struct groups *groups, struct group *group)
     fair_quota_release(&groups->memory, &group->released_memory);
     fair_quota_release(&groups->slots, &group->slot);
 
+    group_progress_fini(&group->progress);
     free(group->id);
     free(group);
 }

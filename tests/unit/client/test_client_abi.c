@@ -111,7 +111,7 @@ static const struct {
     AT(bus_commit_state, acquired, 68), AT(bus_commit_state, delayed, 72),
     AT(bus_commit_state, unwritten_letters, 76),
     AT(bus_commit_state, oldest_timestamp_ms, 80), AT(bus_commit_state, scheduled, 88),
-    AT(bus_commit_state, has_more_scheduled, 92),
+    AT(bus_commit_state, has_more_scheduled, 92), AT(bus_commit_state, position, 96),
     SIZE(bus_commit_change, 48),
     AT(bus_commit_change, topic, 0), AT(bus_commit_change, metadata, 8),
     AT(bus_commit_change, offset, 16), AT(bus_commit_change, partition, 24),

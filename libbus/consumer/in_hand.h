@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: Apache-2.0
+ * The records that a member has in hand: those of its last poll, until the next one begins. With
+ * them, each heartbeat tells the coordinator the first record that the program has not finished in
+ * each partition. That is only shown to operators, so a report that races with a poll may be
+ * inexact.
+ */
+#ifndef CONSUMER_IN_HAND_H
+#define CONSUMER_IN_HAND_H
+
+#include "client/positions.h"
+
+#include <bus/consumer.h>
+
+struct arena;
+struct consumer_group_heartbeat_request;
+
+/** Starts zeroed. The atomics are relaxed: they publish no other data, and pair with in_hand.c. */
+struct in_hand {
+    _Atomic(const struct position_entry *) reader; /* only compared; NULL if there are no records */
+    _Atomic int64_t first_offset, last_offset;
+    bool is_idle; /* the last poll has returned neither records nor an error; only for the owner */
+};
+
+/** Records that a poll begins. Thread: owner. */
+static inline void
+in_hand_clear(struct in_hand *in_hand)
+{
+    atomic_store_explicit(&in_hand->reader, nullptr, memory_order_relaxed);
+}
+
+/** Records that a poll has returned `count` records, at least one, of `reader`. Thread: owner. */
+static inline void
+in_hand_set(struct in_hand *in_hand, const struct position_entry *reader,
+    const struct bus_record *records, int count)
+{
+    atomic_store_explicit(&in_hand->first_offset, records[0].offset, memory_order_relaxed);
+    atomic_store_explicit(&in_hand->last_offset, records[count - 1].offset, memory_order_relaxed);
+    atomic_store_explicit(&in_hand->reader, reader, memory_order_relaxed);
+}
+
+/** Makes the heartbeats include a reader's position. Thread: owner. */
+static inline void
+in_hand_adopt(const struct in_hand *in_hand, struct position_entry *reader)
+{
+    atomic_store_explicit(&reader->member, in_hand, memory_order_relaxed);
+}
+
+/** Adds the positions to a heartbeat, unless memory is lacking. Thread: any, with no lock held. */
+void in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
+    struct arena *arena, struct consumer_group_heartbeat_request *request);
+
+#endif
