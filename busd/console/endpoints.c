@@ -84,14 +84,19 @@ parse_name(const struct http_request *r, struct peer_console_request *query)
     return query->topic ? 0 : err_set(BUS_ERR_INVALID_ARGUMENT, "the parameter name is missing");
 }
 
-/** Parses a query for jobs, and sets `*node` to the coordinator that it names. */
+/** Parses a query about one group, and sets `*node` to the coordinator that it names. */
+static int
+parse_group(const struct http_request *r, struct peer_console_request *query, int32_t *node)
+{
+    int rc = parse_name(r, query);
+    return rc < 0 ? rc : parse_i32(r, "broker", 0, INT32_MAX, node);
+}
+
 static int
 parse_jobs(const struct http_request *r, struct peer_console_request *query, int32_t *node)
 {
-    int rc;
-    if ((rc = parse_name(r, query)) < 0 || (rc = parse_i32(r, "broker", 0, INT32_MAX, node)) < 0)
-        return rc;
-    return check_may_read(r);
+    int rc = parse_group(r, query, node);
+    return rc < 0 ? rc : check_may_read(r);
 }
 
 /** Parses the request, and starts its view on this broker or on the one that has the data. */
@@ -119,6 +124,8 @@ start(struct http_request *r, struct view_request *v)
         rc = parse_records(r, query, &node);
     else if (build == view_jobs)
         rc = parse_jobs(r, query, &node);
+    else if (build == view_progress)
+        rc = parse_group(r, query, &node);
     else if (build == view_topic_settings || build == view_group_settings)
         rc = parse_name(r, query); /* every broker has the settings, so this one answers */
     else

@@ -17,7 +17,7 @@ view_find(const char *name)
         view_builder *build;
     } views[] = {{"broker", view_broker}, {"clients", view_clients}, {"cluster", view_cluster},
         {"group-settings", view_group_settings}, {"groups", view_groups}, {"jobs", view_jobs},
-        {"offsets", view_offsets}, {"records", view_records},
+        {"offsets", view_offsets}, {"progress", view_progress}, {"records", view_records},
         {"topic-settings", view_topic_settings}, {"topics", view_topics},
         {"transactions", view_transactions}};
     for (size_t i = 0; i < sizeof views / sizeof views[0]; i++)
@@ -50,6 +50,7 @@ view_run(struct view_run *run, struct api *api, struct session *session,
         .page = json_object(),
         .previous_job = run->job,
         .jobs_query = &run->jobs_query,
+        .progress_page = &run->progress_page,
         .task = task,
         .entry = -1};
     arena_init(&view.request.arena, REQUEST_ARENA_BYTES_MAX);
@@ -81,4 +82,5 @@ view_cancel(struct view_run *run)
     async_job_release(run->job);
     run->job = NULL;
     view_jobs_free(&run->jobs_query);
+    view_progress_free(&run->progress_page);
 }

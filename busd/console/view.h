@@ -18,6 +18,7 @@
 
 struct async_job;
 struct jobs_query;
+struct progress_page;
 
 enum {
     VIEW_ITEMS_MAX = 1000,      /* per page */
@@ -34,6 +35,7 @@ struct view {
     struct async_job *job; /* set by view_records(), whose result comes from view_records_end() */
     struct async_job *previous_job; /* that view_records() continues; may be NULL */
     struct jobs_query **jobs_query; /* where view_jobs() keeps its progress */
+    struct progress_page **progress_page; /* likewise for view_progress() */
     struct task *task; /* on which a builder that returns VIEW_PENDING is called again */
     bool has_failed;   /* an allocation has failed */
 
@@ -54,6 +56,7 @@ view_builder *view_find(const char *name);
 struct view_run {
     struct async_job *job;
     struct jobs_query *jobs_query;
+    struct progress_page *progress_page;
     struct view_run **list, *prev, *next; /* the list that it is in while it has a job, or NULL */
     char principal[API_PRINCIPAL_BYTES];  /* of its client, while it is in a list */
 };
@@ -118,6 +121,12 @@ int view_offsets(struct view *view);
 
 /** Lists the groups that this broker coordinates, with their members and committed offsets. */
 int view_groups(struct view *view);
+
+/** Lists the positions and ages in the partitions of the consumer group query->topic. */
+[[nodiscard]] int view_progress(struct view *view);
+
+/** Frees the state of view_progress(), and sets `*page` to NULL. Accepts NULL there. */
+void view_progress_free(struct progress_page **page);
 
 /** Lists the settings of the topic query->topic, with their values and sources. */
 int view_topic_settings(struct view *view);

@@ -91,9 +91,10 @@ class GroupOffset:
     acquired: int  # records that workers hold
     delayed: int  # records that wait for the time of their retry
     unwritten_letters: int  # records whose dead letters are not written yet
-    oldest_timestamp: int  # in ms, of a share group's oldest unfinished record; otherwise -1
+    oldest_timestamp: int  # in ms, of the oldest unfinished record; -1 if there is none
     scheduled: int  # in partition 0, the jobs that are scheduled for the topic; -1 if unknown
     has_more_scheduled: bool  # busd has counted only the earliest of those
+    member_position: int = -1  # the first record that the member has not finished; -1 if unknown
 
 
 @dataclasses.dataclass(frozen=True)

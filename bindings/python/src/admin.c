@@ -383,10 +383,11 @@ fetch_commits(PyObject *Py_UNUSED(module), PyObject *args)
     struct bus_commit_state state;
     for (size_t i = 0; list && bus_commits_get(commits, i, &state) == 0; i++)
         if (!list_append_new(list,
-                Py_BuildValue("siLLLiiiLiO", state.topic, state.partition, (long long)state.offset,
+                Py_BuildValue("siLLLiiiLiOL", state.topic, state.partition, (long long)state.offset,
                     (long long)state.end_offset, (long long)state.lag, state.acquired,
                     state.delayed, state.unwritten_letters, (long long)state.oldest_timestamp_ms,
-                    state.scheduled, state.has_more_scheduled ? Py_True : Py_False)))
+                    state.scheduled, state.has_more_scheduled ? Py_True : Py_False,
+                    (long long)state.position)))
             Py_CLEAR(list);
     bus_commits_free(&commits);
     return list;

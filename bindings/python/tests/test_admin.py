@@ -4,7 +4,7 @@
 import sys
 from dataclasses import astuple
 
-from support import TIMEOUT, BusTest, shmbus
+from support import TIMEOUT, BusTest, harness, shmbus
 
 
 class AdminTest(BusTest):
@@ -72,7 +72,9 @@ class AdminTest(BusTest):
 
         admin.alter_group_offsets(group, [self.at(1)])
         (offset,) = admin.group_offsets(group)
-        self.assertEqual(astuple(offset), (self.topic, 0, 1, 3, 2, 0, 0, 0, -1, 0, False))
+        stamp = offset.oldest_timestamp
+        self.assertGreater(stamp, 0)
+        self.assertEqual(astuple(offset), (self.topic, 0, 1, 3, 2, 0, 0, 0, stamp, 0, False, -1))
 
         with self.member({"client.id": "me", "group.instance.id": "static"}) as member:
             self.assertEqual(member.poll(TIMEOUT).value(), b"1")
@@ -95,12 +97,13 @@ class AdminTest(BusTest):
         admin, group = self.admin, self.topic
         self.fill(b"0", b"1")
 
-        with self.member() as member:
+        with self.member({"session.timeout.ms": 6000}) as member:
             self.assertEqual([member.poll(TIMEOUT).value() for _ in range(2)], [b"0", b"1"])
             with self.raises("NON_EMPTY_GROUP"):
                 admin.alter_group_offsets(group, [self.at(1)])
             admin.alter_group_offsets(group, [self.at(1)], live=True)
             self.assertEqual(member.poll(TIMEOUT).value(), b"1")
+            harness.until(lambda: admin.group_offsets(group)[0].member_position == 1, "a position")
 
     def test_share_groups(self):
         admin, group = self.admin, self.topic

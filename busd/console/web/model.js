@@ -8,6 +8,7 @@ import { compare } from "./dom.js";
 export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
 export const FORBIDDEN = 403;
+const NOT_FOUND = 404;
 const PAGES_WITH_CLIENTS = ["clients", "topic"];
 
 // The cause of an error if the connection to the page's own broker has failed. That fails the whole
@@ -75,6 +76,19 @@ async function getEntries(view, parameters, key, lists) {
   return [...entries.values()];
 }
 
+/** Adds the position and the age to the offsets of a consumer group. */
+async function addProgress(group, where) {
+  const key = (row) => `${row.partition} ${row.topic}`;
+  const rows = new Map(group.offsets.map((row) => [key(row), row]));
+  try {
+    for (const page of await getPages("progress", { ...where, name: group.name }))
+      page.offsets.forEach((row) => Object.assign(rows.get(key(row)) ?? {}, row));
+  } catch (error) {
+    // A coordinator of version 0.6.0 lacks this view, but has reported everything else.
+    if (error.cause !== NOT_FOUND) throw error;
+  }
+}
+
 /** Adds what a broker reports about itself. Sets `error` if anything is missing. */
 async function askBroker(broker, page, name) {
   const where = { broker: broker.id };
@@ -92,6 +106,8 @@ async function askBroker(broker, page, name) {
     if (page === "transactions")
       broker.transactions = await getEntries(page, where, "producer_id", ["partitions"]);
     broker.groups = await getEntries("groups", where, "name", ["members", "offsets"]);
+    const shown = page === "group" && broker.groups.find((group) => group.name === name);
+    if (shown) await addProgress(shown, where);
   } catch (error) {
     if (error.cause === DISCONNECTED) throw error;
     broker.error = error.message;

@@ -579,9 +579,11 @@ export function groupPage(parameters) {
     { title: isQueue ? "Topics" : "Partitions", cell: assignment },
   ];
 
-  const next = ({ topic, partition, offset }) => offset == null ? muted("never") :
+  const recordLink = ({ topic, partition }, offset) =>
     h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
       count(offset));
+  const next = (o) => (o.offset == null ? muted("never") : recordLink(o, o.offset));
+  const position = (o) => (o.position == null ? UNKNOWN : recordLink(o, o.position));
   const offsets = [
     nameColumn("Topic", "topic", (o) => o.topic),
     numberColumn("Partition", (o) => o.partition, count),
@@ -590,6 +592,8 @@ export function groupPage(parameters) {
     ...(isQueue ? jobColumns() : [
       numberColumn("Lag", (o) => o.lag, count),
       textColumn("Client", (o) => o.owner?.client_id, true),
+      { ...numberColumn("Position", (o) => o.position, count, true), cell: position },
+      numberColumn("Oldest", (o) => o.oldest_ms, duration, true),
     ]),
   ];
 

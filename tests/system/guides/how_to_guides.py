@@ -5,8 +5,10 @@ tests/packages/week.py follows those that need systemd."""
 
 import os
 import re
+import struct
 import sys
 
+import group_member
 import harness
 import how_to
 import pytest
@@ -69,6 +71,37 @@ def test_recordings():
 
         text = how_to.sections(how_to.read("recordings"))["Take a fault to your desk"]
         how_to.follow(bus, text, bus.environment())
+
+
+def test_stuck_record(bus):
+    """From the alarm about a hanging member to the skip of its record."""
+    clock = bus.directory / "clock"
+    clock.write_bytes(bytes(24))
+    bus.settings.update(group_member.SETTINGS)
+    shim = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}
+    bus.start(env=bus.environment(extra=shim))
+    bus.busctl("topic", "create", "orders")
+    bus.busctl("produce", "orders", stdin="".join(f"order {n}\n" for n in range(14)))
+    bus.busctl("group", "reset", "billing", "orders", "--to", 9, "--execute")
+
+    settings = "group.id=billing", "max.poll.records=1"
+    hung = group_member.subscribed(bus, *settings, "max.poll.interval.ms=1000", topics="orders")
+    group_member.poll_until(lambda: ("orders", 0, 11) in hung.read, hung)
+    harness.until(lambda: bus.json("group", "list")[0]["members"] == 0, "the member to leave")
+    with open(clock, "r+b") as file:
+        file.write(struct.pack("qq", 0, 31))
+    bus.wait_problem("stuck_groups")
+
+    section = how_to.sections(how_to.read("troubleshooting"))["One record is stuck"]
+    for _, line, shown in how_to.commands(section):
+        done = bus.busctl(*line.split()[1:], check=line != "shmbusctl health")
+        pattern = ".*".join(map(re.escape, " ".join(shown.split()).split("...")))
+        assert re.fullmatch(pattern, " ".join(done.stdout.split())), (shown, done)
+
+    bus.wait_problem("stuck_groups", present=False)
+    member = group_member.subscribed(bus, *settings, topics="orders")
+    group_member.poll_until(lambda: member.read, member)
+    assert member.read == [("orders", 0, 12)]
 
 
 LEAVES_EACH_LOOP = """
@@ -146,6 +179,7 @@ def test_troubleshooting():
         (bus.directory / "empty").touch(0o644)
         errors = "".join(done.stderr for done in make_mistakes(bus))
 
-    quoted = re.findall(r"(?m)^    (.+)", how_to.read("troubleshooting"))
+    text = how_to.COMMAND.sub("", how_to.read("troubleshooting"))  # see test_stuck_record()
+    quoted = re.findall(r"(?m)^    (.+)", text)
     missing = [message for message in quoted if message not in errors]
     assert quoted and not missing, (missing, errors)

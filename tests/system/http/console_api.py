@@ -5,6 +5,7 @@ import base64
 import concurrent.futures
 import os
 import sys
+import time
 import urllib.parse
 
 import cluster
@@ -243,6 +244,32 @@ def test_groups_and_clients(brokers):
     consumer.stop()
 
 
+def progress(brokers, name, **options):
+    """Returns the rows of a group's progress, which only its coordinator may have."""
+    query = {"view": "progress", "name": name, **options}
+    found = [pages(brokers.node(1), broker=broker.node, **query) for broker in brokers]
+    return [row for each in found for page in each for row in page["offsets"]]
+
+
+def test_ages(brokers):
+    """A group has the age of each oldest unread record, also where its coordinator lacks it."""
+    first, hour_ms = brokers.node(1), 3600000
+    first.busctl("topic", "create", "spread", "-p", 3, "-r", 1)
+    now_ms = int(time.time() * 1000)
+    for partition in range(3):
+        for hours in 9, partition + 1, 0:
+            record = now_ms - hours * hour_ms, None, b"x", []
+            produce(brokers, "spread", partition, batches.build([record]))
+    first.busctl("group", "reset", "late", "spread", "--to", 1, "--execute")
+
+    def hours():
+        return [row.get("oldest_ms", 0) // hour_ms for row in progress(brokers, "late")]
+
+    harness.until(lambda: hours() == [1, 2, 3], "the ages", detail=hours)
+    first.busctl("group", "delete", "late")
+    first.busctl("topic", "delete", "--yes", "spread")
+
+
 @pytest.mark.step
 def test_acls(brokers):
     """Every broker applies the ACLs to the HTTP client."""
@@ -265,6 +292,8 @@ def test_acls(brokers):
     assert names("topics") >= {"t", "odd", "private"} and "hidden" in names("groups")
     assert {"t", "odd"} & names("topics", login=ANNA) == {"odd"}
     assert {"t", "odd", "private"} & names("offsets", login=ANNA) == {"odd"}
+    assert progress(brokers, "hidden") and not progress(brokers, "hidden", login=ANNA)
+    assert {row["topic"] for row in progress(brokers, "open", login=ANNA)} == {"odd"}
     groups = {group["name"]: group for group in entries(brokers, "groups", login=ANNA)}
     assert "hidden" not in groups and {o["topic"] for o in groups["open"]["offsets"]} == {"odd"}
     with connection.Client(brokers.node(2).socket) as client:
@@ -390,6 +419,7 @@ def test_bad_requests(brokers):
         (400, "broker", "offsets", {"broker": "one"}),
         (400, "entry", "topics", {"entry": -1}),
         (400, "name", "topic-settings", {}),
+        (400, "name", "progress", {}),
         (404, "none", "topic-settings", {"name": "none"}),
         (400, "group", "group-settings", {"name": "g" * 300}),
         (400, "topic", "records", {}),

@@ -12,10 +12,10 @@ import browser
 import harness
 import pytest
 import web
-from group_member import Member
+from group_member import Member, poll_until
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import batches, connection, share, txn  # noqa: E402
+from wire_client import batches, connection, fixture, share, txn  # noqa: E402
 
 HOSTILE = '<img src=x onerror=alert(1)>"'
 FAR_MS = 32000000000000  # in the year 2984
@@ -265,6 +265,25 @@ def test_group_without_commits(page, bus):
     page.go("group", name="g")
     page.until(lambda: column(page, "offsets", 3) == ["never", "never"], "the partitions")
     assert "Partitions\n2" in page.text()
+    member.process.kill()
+
+
+def test_position_and_age(page, bus):
+    """A group shows where its member is, and the age of the oldest unread record."""
+    bus.busctl("topic", "create", "held")
+    two_hours_ago = int(time.time() * 1000) - 2 * 3600000
+    with connection.Client(bus.socket) as client:
+        fixture.produce(client, "held", batches.build([(two_hours_ago, None, b"x", [])] * 5))
+    bus.busctl("group", "reset", "holder", "held", "--to", 1, "--execute")
+
+    page.go("group", name="holder")
+    page.until(lambda: column(page, "offsets", 8)[:1] == ["2 h"], "the age")
+    assert column(page, "offsets", 7) == ["–"]
+
+    member = Member(bus, "group.id=holder", "max.poll.records=1", "session.timeout.ms=6000")
+    member.do("subscribe held")
+    poll_until(lambda: ("held", 0, 3) in member.read, member)
+    page.until(lambda: column(page, "offsets", 7) == ["3"], "the position")
     member.process.kill()
 
 

@@ -72,9 +72,11 @@ struct CommittedOffset {
     std::int32_t acquired;            ///< The records that workers hold.
     std::int32_t delayed;             ///< The records that wait for the time of their retry.
     std::int32_t unwritten_letters;   ///< The records whose dead letters are not written yet.
-    std::int64_t oldest_timestamp_ms; ///< Of a share group's oldest unfinished record, or -1.
+    std::int64_t oldest_timestamp_ms; ///< Of the oldest unfinished record, or -1.
     std::int32_t scheduled;  ///< In partition 0, the topic's scheduled jobs, or -1 if unknown.
     bool has_more_scheduled; ///< busd has counted only the earliest of those.
+    /// The first record that the partition's member has not finished, or -1 if that is unknown.
+    std::int64_t member_position = -1;
 };
 
 /** A job of a queue. Other clients have chosen its texts, so escape them for display. */
@@ -282,9 +284,10 @@ public:
         std::vector<CommittedOffset> result;
         bus_commit_state commit;
         for (std::size_t i = 0; bus_commits_get(commits.raw, i, &commit) == 0; i++)
-            result.push_back({{commit.topic, commit.partition, commit.offset}, commit.lag,
-                commit.acquired, commit.delayed, commit.unwritten_letters,
-                commit.oldest_timestamp_ms, commit.scheduled, commit.has_more_scheduled != 0});
+            result.push_back(
+                {{commit.topic, commit.partition, commit.offset}, commit.lag, commit.acquired,
+                    commit.delayed, commit.unwritten_letters, commit.oldest_timestamp_ms,
+                    commit.scheduled, commit.has_more_scheduled != 0, commit.position});
         return result;
     }
 

@@ -136,12 +136,14 @@ pub struct CommittedOffset {
     pub delayed: i32,
     /// The records whose dead letters are not written yet.
     pub unwritten_letters: i32,
-    /// The timestamp of a share group's oldest unfinished record.
+    /// The timestamp of the oldest unfinished record.
     pub oldest_timestamp_ms: Option<i64>,
     /// In partition 0, the jobs that are scheduled for the topic, if that is known.
     pub scheduled: Option<i32>,
     /// busd has counted only the earliest of those.
     pub has_more_scheduled: bool,
+    /// The first record that the partition's member has not finished, if that is known.
+    pub member_position: Option<i64>,
 }
 
 /// The state of a listed job. A job that waits for its first attempt has none.
@@ -580,6 +582,7 @@ impl Admin {
                 oldest_timestamp_ms: Some(found.oldest_timestamp_ms).filter(|&ms| ms >= 0),
                 scheduled: Some(found.scheduled).filter(|&count| count >= 0),
                 has_more_scheduled: found.has_more_scheduled != 0,
+                member_position: Some(found.position).filter(|&offset| offset >= 0),
             };
 
             let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));

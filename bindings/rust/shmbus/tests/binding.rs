@@ -531,14 +531,24 @@ fn live_reset() -> Result<()> {
     let name = "live_reset";
     let fixture = Fixture::with_three(name)?;
     let admin = fixture.bus.admin();
-    let mut consumer = Consumer::new(&fixture.bus, &Config::new().set("group.id", name))?;
-    consumer.subscribe(&[name])?;
-    first(&mut consumer)?;
+    admin.set_group_offsets(name, &[TopicPartition::new(name, 0, 2)])?;
+    let found = admin.group_offsets(name)?.remove(0);
+    assert_eq!((found.member_position, found.oldest_timestamp_ms), (None, Some(3000)));
 
-    let offsets = [TopicPartition::new(name, 0, 2)];
+    let config = Config::new().set("group.id", name).set("session.timeout.ms", "6000");
+    let mut consumer = Consumer::new(&fixture.bus, &config)?;
+    consumer.subscribe(&[name])?;
+    assert_eq!(first(&mut consumer)?, "c");
+    let start = std::time::Instant::now();
+    while admin.group_offsets(name)?[0].member_position < Some(2) {
+        assert!(start.elapsed() < PATIENCE);
+        thread::sleep(Duration::from_millis(10));
+    }
+
+    let offsets = [TopicPartition::new(name, 0, 1)];
     fails(ErrorCode::NON_EMPTY_GROUP, admin.set_group_offsets(name, &offsets));
     admin.set_group_offsets_live(name, &offsets)?;
-    assert_eq!(admin.group_offsets(name)?[0].position, offsets[0]);
+    assert_eq!(first(&mut consumer)?, "b");
     Ok(())
 }
 
