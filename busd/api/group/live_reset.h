@@ -15,7 +15,6 @@
 struct api_request;
 struct offset_commit_request;
 struct offsets_item;
-struct owned_partition;
 struct wait_list;
 
 /** Returns true if a commit is a live reset, of a group that allows one. */
@@ -28,15 +27,21 @@ bool live_reset_applies(const struct api_request *r, const struct offset_commit_
 struct wait_list *live_reset_find_transaction(
     const struct api_request *r, const char *group, const struct offsets_item *items, size_t count);
 
-/**
- * Returns the partitions of the items, in the request's arena, or NULL if out of memory. Call it
- * before the offsets are queued, because nothing may fail after that.
- */
-struct owned_partition *live_reset_list_partitions(
-    struct api_request *r, const struct offsets_item *items, size_t count);
+/** The ids of members, in the request's arena. */
+struct live_reset_owners {
+    const char **ids;
+    size_t count;
+};
 
-/** Removes the owners of those partitions, whose offsets have just been queued. */
+/**
+ * Lists the members that own, or may own, the partitions. Call it before the offsets are queued,
+ * because nothing may fail after that. Returns 0 or NO_MEMORY.
+ */
+[[nodiscard]] int live_reset_find_owners(struct api_request *r, const char *group,
+    const struct offsets_item *items, size_t count, struct live_reset_owners *owners);
+
+/** Removes those members, once the offsets are queued. */
 void live_reset_remove_owners(
-    struct api_request *r, const char *group, struct owned_partition *partitions, size_t count);
+    const struct api_request *r, const char *group, const struct live_reset_owners *owners);
 
 #endif

@@ -542,7 +542,6 @@ fn live_reset() -> Result<()> {
     let start = std::time::Instant::now();
     while admin.group_offsets(name)?[0].member_position < Some(2) {
         assert!(start.elapsed() < PATIENCE);
-        thread::sleep(Duration::from_millis(10));
     }
 
     let offsets = [TopicPartition::new(name, 0, 1)];
