@@ -1,11 +1,10 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Builds the tag Positions of a heartbeat; see in_hand.h.
+ * Builds the tags Positions and IsIdle of a heartbeat; see in_hand.h.
  */
 #include "consumer/in_hand.h"
 
 #include "base/math.h"
 #include "protocol/arena.h"
-#include "protocol/messages.h"
 
 void
 in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
@@ -38,4 +37,26 @@ in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions
 
     request->positions_count = count;
     request->positions = items;
+}
+
+void
+in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader)
+{
+    /* Relaxed: only this thread stores these. */
+    if (reader != atomic_load_explicit(&in_hand->reader, memory_order_relaxed))
+        return;
+    int64_t first = atomic_load_explicit(&in_hand->first_offset, memory_order_relaxed);
+    int64_t last = atomic_load_explicit(&in_hand->last_offset, memory_order_relaxed);
+    in_hand->kept = (struct consumer_group_heartbeat_request_position){.topic_id = reader->topic_id,
+        .partition = reader->partition,
+        .offset = first,
+        .in_hand = last + 1 - first};
+}
+
+void
+in_hand_put_last_poll(struct in_hand *in_hand, struct consumer_group_heartbeat_request *request)
+{
+    request->is_idle = in_hand->is_idle;
+    request->positions_count = in_hand->kept.in_hand > 0;
+    request->positions = &in_hand->kept;
 }

@@ -8,17 +8,20 @@
 #define CONSUMER_IN_HAND_H
 
 #include "client/positions.h"
+#include "protocol/messages.h"
 
 #include <bus/consumer.h>
 
 struct arena;
-struct consumer_group_heartbeat_request;
 
 /** Starts zeroed. The atomics are relaxed: they publish no other data, and pair with in_hand.c. */
 struct in_hand {
     _Atomic(const struct position_entry *) reader; /* only compared; NULL if there are no records */
     _Atomic int64_t first_offset, last_offset;
-    bool is_idle; /* the last poll has returned neither records nor an error; only for the owner */
+
+    /* Only for the owner, whose final leave follows the end of the readers. */
+    bool is_idle; /* the last poll has returned neither records nor an error */
+    struct consumer_group_heartbeat_request_position kept; /* see in_hand_keep() */
 };
 
 /** Records that a poll begins. Thread: owner. */
@@ -48,5 +51,12 @@ in_hand_adopt(const struct in_hand *in_hand, struct position_entry *reader)
 /** Adds the positions to a heartbeat, unless memory is lacking. Thread: any, with no lock held. */
 void in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
     struct arena *arena, struct consumer_group_heartbeat_request *request);
+
+/** Remembers the records in hand if they are of `reader`, which is about to end. Thread: owner. */
+void in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader);
+
+/** Adds how the last poll has ended to the final leave, which borrows that. Thread: owner. */
+void in_hand_put_last_poll(
+    struct in_hand *in_hand, struct consumer_group_heartbeat_request *request);
 
 #endif

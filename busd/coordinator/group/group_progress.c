@@ -187,11 +187,14 @@ group_progress_start(struct group_progress *progress, int64_t now_ms,
 }
 
 void
-group_progress_close_idle(struct group_progress *progress, const struct progress_place *place)
+group_progress_leave_elsewhere(
+    struct group_progress *progress, const struct progress_place *place, bool is_idle)
 {
-    /* A job that never commits reads the whole log in each run, which is no failure. */
+    /* A script with one poll does not get to most partitions, and a job that never commits reads
+     * the whole log in each run. Neither has failed. But in a group that does commit, an idle
+     * member may have failed to store the records that it had collected. */
     struct progress_partition *p = find(progress, place);
-    if (p && place->committed < 0)
+    if (p && (!is_idle || place->committed < 0))
         p->start_count = 0;
 }
 

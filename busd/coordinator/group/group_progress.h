@@ -72,8 +72,12 @@ void group_progress_start(struct group_progress *progress, int64_t now_ms,
 void group_progress_reach(
     struct group_progress *progress, const struct progress_place *place, int64_t offset);
 
-/** Records that the member of a partition has closed after a poll without records. */
-void group_progress_close_idle(struct group_progress *progress, const struct progress_place *place);
+/**
+ * Records that the member of a partition leaves with none of its records in hand. If `is_idle`, its
+ * last poll has returned nothing, and otherwise records of another partition.
+ */
+void group_progress_leave_elsewhere(
+    struct group_progress *progress, const struct progress_place *place, bool is_idle);
 
 /** A member that leaves while its client stays connected. */
 struct progress_leave {
