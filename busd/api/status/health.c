@@ -44,7 +44,6 @@ health_check(
     health_check_partitions(&s);
     health_check_progress(&s);
     health_check_groups(&s);
-    health_check_stuck_groups(&s);
     health_check_links(&s);
     health_check_queues(&s);
     health_check_transactions(&s);

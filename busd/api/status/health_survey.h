@@ -110,11 +110,8 @@ void health_check_partitions(struct survey *s);
 /** Checks that those partitions commit, and that their leaders can be reached from this host. */
 void health_check_progress(struct survey *s);
 
-/** Checks that the rebalances of this broker's groups end, and that they keep up with retention. */
+/** Checks that this broker's groups end their rebalances, advance, and keep up with retention. */
 void health_check_groups(struct survey *s);
-
-/** Checks that this broker's groups can advance. */
-void health_check_stuck_groups(struct survey *s);
 
 /** Checks the links of shmbus-forward whose groups this broker coordinates. */
 void health_check_links(struct survey *s);
