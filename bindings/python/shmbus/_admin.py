@@ -91,9 +91,10 @@ class GroupOffset:
     acquired: int  # records that workers hold
     delayed: int  # records that wait for the time of their retry
     unwritten_letters: int  # records whose dead letters are not written yet
-    oldest_timestamp: int  # in ms, of a share group's oldest unfinished record; otherwise -1
+    oldest_timestamp: int  # in ms, of the oldest unfinished record; -1 if there is none
     scheduled: int  # in partition 0, the jobs that are scheduled for the topic; -1 if unknown
     has_more_scheduled: bool  # busd has counted only the earliest of those
+    member_position: int = -1  # the first record that the member has not finished; -1 if unknown
 
 
 @dataclasses.dataclass(frozen=True)
@@ -325,16 +326,22 @@ class AdminClient(ReopeningClient):
         """Returns the committed offsets of a group and their lag, by topic and partition."""
         return [GroupOffset(*each) for each in self._call(_native.fetch_commits, group)]
 
-    def alter_group_offsets(self, group: str, offsets: Iterable[TopicPartition]) -> None:
-        """Sets committed offsets of a group. Raises NON_EMPTY_GROUP if it has members."""
-        self._call(_native.change_commits, group, to_tuples(offsets), False)
+    def alter_group_offsets(
+        self, group: str, offsets: Iterable[TopicPartition], *, live: bool = False
+    ) -> None:
+        """Sets committed offsets of a group. Raises NON_EMPTY_GROUP if it has members.
+
+        With `live`, it also moves a running consumer group. The owners of the partitions join it
+        again, and a commit of theirs fails in between.
+        """
+        self._call(_native.change_commits, group, to_tuples(offsets), False, live)
 
     def delete_group_offsets(self, group: str, partitions: Iterable[TopicPartition]) -> None:
         """Deletes committed offsets of a group. Raises GROUP_SUBSCRIBED_TO_TOPIC while in use.
 
         A share group loses them in all partitions of those topics.
         """
-        self._call(_native.change_commits, group, to_tuples(partitions), True)
+        self._call(_native.change_commits, group, to_tuples(partitions), True, False)
 
     # ---- jobs -----------------------------------------------------------------------------------
 

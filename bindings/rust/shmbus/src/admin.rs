@@ -136,12 +136,14 @@ pub struct CommittedOffset {
     pub delayed: i32,
     /// The records whose dead letters are not written yet.
     pub unwritten_letters: i32,
-    /// The timestamp of a share group's oldest unfinished record.
+    /// The timestamp of the oldest unfinished record.
     pub oldest_timestamp_ms: Option<i64>,
     /// In partition 0, the jobs that are scheduled for the topic, if that is known.
     pub scheduled: Option<i32>,
     /// busd has counted only the earliest of those.
     pub has_more_scheduled: bool,
+    /// The first record that the partition's member has not finished, if that is known.
+    pub member_position: Option<i64>,
 }
 
 /// The state of a listed job. A job that waits for its first attempt has none.
@@ -580,6 +582,7 @@ impl Admin {
                 oldest_timestamp_ms: Some(found.oldest_timestamp_ms).filter(|&ms| ms >= 0),
                 scheduled: Some(found.scheduled).filter(|&count| count >= 0),
                 has_more_scheduled: found.has_more_scheduled != 0,
+                member_position: Some(found.position).filter(|&offset| offset >= 0),
             };
 
             let all = entries(|index, out| sys::bus_commits_get(commits.raw, index, out));
@@ -590,6 +593,12 @@ impl Admin {
     /// Sets the committed offsets of a group, which must have no members.
     pub fn set_group_offsets(&self, group: &str, offsets: &[TopicPartition]) -> Result<()> {
         self.change_offsets(sys::bus_commits_set, group, offsets)
+    }
+
+    /// Like [`Admin::set_group_offsets`], but also moves a running consumer group. The owners of
+    /// the partitions join it again, and a commit of theirs fails in between.
+    pub fn set_group_offsets_live(&self, group: &str, offsets: &[TopicPartition]) -> Result<()> {
+        self.change_offsets(sys::bus_commits_set_live, group, offsets)
     }
 
     /// Deletes a group's committed offsets in the given partitions, whose offsets are ignored.
