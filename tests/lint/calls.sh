@@ -40,7 +40,7 @@ if grep ' U log_append$' <<<"$symbols" | grep -v '^busd/replication/[^/]*:'; the
     echo "use commit_wait_append() instead" && bad=1
 fi
 
-awk -f tests/lint/producer_calls.awk libbus/producer/producer.h - <<<"$symbols" || bad=1
+awk -f tests/lint/producer/calls.awk libbus/producer/producer.h - <<<"$symbols" || bad=1
 
 awk -v max="$cycle_files_max" "$(<tests/lint/layers.awk)"'
     # Two programs may define the same name, so a name is looked up in the program of its caller,

@@ -8,7 +8,7 @@ function may_use(own, other) {
     if (other == own || part_of[own] == other || part_of[other] == own)
         return 1
 
-    # The files of the producer have layers of their own; see producer_calls.awk.
+    # The files of the producer have layers of their own; see producer/calls.awk.
     if (own ~ /^libbus\/producer/ && other ~ /^libbus\/producer/)
         return 1
     return layer[other] < layer[own]

@@ -46,4 +46,4 @@ PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h \
 	tests/lint/eslint/package-lock.json tests/lint/eslint/package.json tests/lint/files.sh \
-	tests/lint/layers.awk tests/lint/producer_calls.awk tests/lint/producer_parts.awk
+	tests/lint/layers.awk tests/lint/producer/calls.awk tests/lint/producer/parts.awk
