@@ -423,7 +423,7 @@ def conditions(build):
         match = re.search(pattern, pathlib.Path(path).read_text(), re.MULTILINE)
         return match[1] if match else default
 
-    compiler = setting(build / "Makefile", r"^CC = (.*)", "cc").split()
+    compiler = setting(build / "Makefile", r"^CC = \$\(CC_LAUNCHER\) (.*)", "cc").split()
     return {
         "date": datetime.date.today().isoformat(),
         "commit": or_unknown(commit),
