@@ -55,9 +55,9 @@ def use_python_with_pytest():
 def is_new(name):
     """Returns true if git shows that the last release did not have this file."""
     release = (SOURCE / "tests/lib/last_release").read_text().strip()
-    command = ["git", "-c", "safe.directory=*", "-C", SOURCE, "ls-tree", release, "--", name]
-    if not shutil.which("git"):
+    if not shutil.which("git") or not (SOURCE / ".git").exists():
         return False
+    command = ["git", "-c", "safe.directory=*", "-C", SOURCE, "ls-tree", release, "--", name]
     listed = subprocess.run(command, capture_output=True, check=False)
     return listed.returncode == 0 and not listed.stdout
 

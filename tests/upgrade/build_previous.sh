@@ -7,9 +7,9 @@
 #
 # DIRECTORY receives the packages, their unpacked files in root/, and the sources in source/.
 set -euo pipefail
-commit=41414bc2 # version 0.6.0
 
 top=$(cd "$(dirname "$0")/../.." && pwd)
+commit=$(<"$top/tests/lib/last_release")
 directory=${1:?usage: build_previous.sh DIRECTORY}
 [ "$(cat "$directory/commit" 2>/dev/null)" != "$commit" ] || exit 0
 
