@@ -17,7 +17,8 @@ AC_SUBST([LIBBUS_VERSION_INFO], [0:0:0])
 
 # The default compiler is often too old, while a newer one is installed under another name.
 AC_MSG_CHECKING([for GCC 16 or Clang 22])
-compiler=`"$srcdir/packaging/find_compiler.sh" "$CC" "$host_alias"`
+AS_IF([test "$cross_compiling" = no], [cross_host=], [cross_host=$host_alias])
+compiler=`"$srcdir/packaging/find_compiler.sh" "$CC" "$cross_host"`
 AC_MSG_RESULT([${compiler:-no}])
 AS_IF([test -z "$compiler"],
     [AC_MSG_ERROR([shmbus is written in C23, and needs GCC 16, Clang 22 or a later release of

@@ -143,7 +143,7 @@ install_with_apt() {
     why=$(no_root)
     if [ -n "$why" ]; then
         [ "${#needed[@]}" -eq 0 ] || fail "some packages are missing, and $why. As root, run:
-    apt-get update && apt-get install ${needed[*]}
+    apt-get update && apt-get install ${needed[*]}$(has_compiler || printf '\n    apt-get install clang-22')
 Or see \"Without root\" in docs/install.md."
         say "$why; continuing without installing ${extras[*]}"
         return

@@ -66,7 +66,7 @@ class Machine:
         self.provide_compilers({"gcc": "__GNUC__=16"})
 
     def provide_compilers(self, macros):
-        """Leaves only these C compilers. Each is the preprocessor, with one macro as its version."""
+        """Leaves only these C compilers. Each is the preprocessor, with a macro as its version."""
         for name in "gcc", "gcc-16", "clang", "clang-22":
             (self.bin / name).unlink(missing_ok=True)
         self.stub("cc", f'PATH={os.environ["PATH"]} exec {CC} -undef "$@"')
@@ -213,6 +213,17 @@ def test_cannot_install(machine):
     assert " install " not in calls.read_text()
 
 
+def test_names_compiler_without_root(machine):
+    """The commands for the administrator include the compiler, unless the system has one."""
+    imitate_ubuntu(machine, missing="libnng-dev|clang-22")
+    (machine.bin / "sudo").unlink()
+    assert "clang-22" not in machine.quickstart(status=1)
+
+    machine.provide_compilers({"gcc": "__GNUC__=15"})
+    output = machine.quickstart(status=1)
+    assert "install libnng-dev\n    apt-get install clang-22\n" in output, output
+
+
 def test_installs_clang(machine):
     """./quickstart installs Clang 22 only if it finds neither that nor GCC 16."""
     calls = imitate_ubuntu(machine, missing="clang-22")
@@ -245,6 +256,19 @@ def test_configure_rejects_old_compiler(machine):
         command, cwd=machine.root, env=machine.env, capture_output=True, text=True
     )
     harness.expect_failure(done, 1, "GCC 16, Clang 22", 'CC is "gcc"')
+
+
+def test_configure_native_host(machine):
+    """configure needs no cross compiler if --host names the machine of the build."""
+    machine.provide_compilers({"gcc": "__GNUC__=16"})
+    triplet = f"{os.uname().machine}-other-linux-gnu"
+    command = [harness.SOURCE / "configure", f"--build={triplet}", f"--host={triplet}"]
+
+    # The flag makes configure stop at its first use of the compiler.
+    done = subprocess.run(
+        [*command, "CFLAGS=--wrong"], cwd=machine.root, env=machine.env, capture_output=True
+    )
+    assert b"for GCC 16 or Clang 22... gcc\n" in done.stdout, done
 
 
 def make_mirror(machine):
