@@ -137,12 +137,16 @@ def test_member_takes_over(bus):
 
 
 def test_members_that_miss_nothing(bus):
-    """A new group does not miss a topic's history, nor any member what an operator deletes."""
+    """A new group does not miss a topic's history, even if it goes back to offset 0. Nor does any
+    member miss what an operator deletes."""
     program = Program(bus)
     program(SMALL)
     start = overtake(bus, program)
     program(JOIN)
     assert program("numbers(s, 1)[0]") >= start
+    program("s.seek(shmbus.TopicPartition('news', 0, 0))")
+    assert program("numbers(s, 1)[0]") >= start
+    assert program("s.counters()['lost_records']") == 0
     program("s.commit(); s.close()")
 
     bus.busctl("topic", "delete-records", "news", "--before", SENT - 1, "--yes")
