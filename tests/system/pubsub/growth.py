@@ -15,6 +15,23 @@ pytestmark = tutorial.NEEDS
 
 FRAME = 2_000_000
 INVALID_REQUEST, MESSAGE_TOO_LARGE = 42, 10
+PATIENT = {f"{name}.ms": 900000 for name in ("max.block", "request.timeout", "delivery.timeout")}
+INTERRUPT = """
+import signal
+
+def on_alarm(_, frame):
+    if frame.f_code.co_name in ("publish", "produce_many"):
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        raise KeyboardInterrupt
+
+def interrupt(send):
+    signal.signal(signal.SIGALRM, on_alarm)
+    signal.setitimer(signal.ITIMER_REAL, 0.2, 0.2)
+    try:
+        eval(send)
+    except KeyboardInterrupt:
+        return "interrupted"
+"""
 
 
 def memory_bytes(bus, topic):
@@ -144,6 +161,22 @@ def test_without_busd(bus):
     bus.start()
     program.result()
     assert memory_bytes(bus, "frames") == "16m"
+
+
+def test_wait_is_interrupted(bus):
+    """Ctrl-C ends the wait of a large message for busd, and the publisher stays usable."""
+    bus.start()
+    program = Program(bus)
+    program(f"p = Publisher('frames', {PATIENT}); p.publish('x'); frame = bytes({FRAME})")
+    bus.stop()
+    program.until("not p._producer.connected")
+
+    # Signals repeat, and only one that arrives within the send has an effect.
+    program(INTERRUPT)
+    for send in "p.publish(frame)", "p._producer.produce_many('frames', ['x', frame])":
+        assert program(f"interrupt({send!r})") == "interrupted"
+    bus.start()
+    program("p.publish(frame)")
 
 
 def test_publishers_start_together(bus):
