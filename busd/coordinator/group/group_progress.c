@@ -38,6 +38,8 @@ struct progress_partition {
     int64_t first_start_ms, last_start_ms;
     int64_t gap_ms;         /* between the last two */
     uint64_t newest_member; /* at the last one */
+    uint32_t script_runs;   /* likewise */
+    bool has_left;          /* the member that has started last; see group_progress_leave() */
 };
 
 /* ---- the table ------------------------------------------------------------------------------- */
@@ -151,11 +153,38 @@ group_progress_end_member(struct group_progress *progress, uint64_t number)
         progress->newest_ended = number;
 }
 
+/**
+ * A script that polls once may not get to a partition in many runs, or may never commit. It then
+ * leaves just like a program that fails and closes its consumer. But the script stops within a
+ * backlog that it can read, or returns later than a supervisor would restart it. So drop the starts
+ * of such runs, unless there are enough for a verdict already: a supervisor raises its delay.
+ */
+static void
+excuse_script(struct group_progress *progress, int64_t now_ms, const struct progress_place *place,
+    const struct progress_start *start)
+{
+    struct progress_partition *p = find(progress, place);
+    if (!p || p->start_count == 0)
+        return;
+
+    int64_t gap_ms = now_ms - p->last_start_ms;
+    bool is_late = p->has_left && gap_ms >= PROGRESS_SCRIPT_GAP_MS;
+    bool has_left_backlog = p->has_left && start->age_ms > gap_ms;
+    p->has_left = false;
+    if (place->committed > p->last_start.record && (is_late || has_left_backlog))
+        progress->script_runs++;
+
+    if (p->start_count < PROGRESS_STARTS_MIN &&
+        (p->script_runs != progress->script_runs || (is_late && place->committed < 0)))
+        p->start_count = 0;
+}
+
 void
 group_progress_start(struct group_progress *progress, int64_t now_ms,
     const struct progress_place *place, const struct progress_start *start)
 {
     group_progress_reach(progress, place, place->committed);
+    excuse_script(progress, now_ms, place, start);
     if (start->record < 0) {
         struct progress_partition *idle = find(progress, place);
         if (idle)
@@ -184,6 +213,16 @@ group_progress_start(struct group_progress *progress, int64_t now_ms,
     p->last_start_ms = now_ms;
     p->last_start = *start;
     p->newest_member = progress->newest_member;
+    p->script_runs = progress->script_runs;
+    p->has_left = false;
+}
+
+void
+group_progress_leave(struct group_progress *progress, const struct progress_place *place)
+{
+    struct progress_partition *p = find(progress, place);
+    if (p)
+        p->has_left = true;
 }
 
 void
@@ -243,9 +282,13 @@ void
 group_progress_leave_unexplained(struct group_progress *progress, int64_t now_ms,
     const struct progress_place *place, const struct progress_leave *leave, int32_t poll_ms)
 {
+    /* After max.poll.interval.ms, the library may have left for a program that hangs. */
+    struct progress_partition *p = find(progress, place);
+    if (p && now_ms - p->last_start_ms < poll_ms)
+        group_progress_leave(progress, place);
+
     /* The program may only be sleeping until its next run. So only a committed offset counts at
      * which a member has started long ago, with a record waiting. */
-    struct progress_partition *p = find(progress, place);
     if (!p || place->committed < 0 || p->committed != place->committed)
         return;
     if (p->start_count > 0 && now_ms - p->first_start_ms >= poll_ms / 2)

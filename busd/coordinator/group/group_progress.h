@@ -22,8 +22,9 @@ enum {
     PROGRESS_GRACE_MS = 30000, /* for another member to take over, and to commit */
     PROGRESS_STARTS_MIN = 4,
     PROGRESS_START_GAP_MS_MAX = 900000, /* a job that runs more rarely is not being restarted */
+    PROGRESS_SCRIPT_GAP_MS = 50000,     /* less than cron's, more than a supervisor's first ones */
     PROGRESS_UNOWNED_MS = 360000, /* Kafka clients look for new partitions every five minutes */
-    PROGRESS_ITEMS_MAX = 1 << 16, /* partitions and hung members, of all groups; 14 MiB */
+    PROGRESS_ITEMS_MAX = 1 << 16, /* partitions and hung members, of all groups; 15 MiB */
     PROGRESS_PROCESS_BYTES = 80,
 };
 
@@ -32,6 +33,7 @@ struct group_progress {
     size_t *item_count;                    /* borrowed; shared by all groups */
     struct progress_partition *partitions; /* owned; hash table */
     uint64_t newest_member, newest_ended;  /* members are numbered in the order of their joins */
+    uint32_t script_runs;                  /* that have ended after a part of the work */
     int64_t swept_ms;
 };
 
@@ -56,6 +58,7 @@ void group_progress_end_member(struct group_progress *progress, uint64_t number)
 /** A member that begins to read a partition. */
 struct progress_start {
     int64_t record; /* the offset of the first unread record; negative if none is known */
+    int64_t age_ms; /* of that record, or 0 */
     /* Without a commit, a Kafka client may just as well begin at the end of the log. Its start then
      * counts only if `replays` has changed, which is how often such clients have read from the
      * beginning. */
@@ -78,6 +81,9 @@ void group_progress_reach(
  */
 void group_progress_leave_elsewhere(
     struct group_progress *progress, const struct progress_place *place, bool is_idle);
+
+/** Records that the member of a partition leaves, instead of vanishing as in a crash. */
+void group_progress_leave(struct group_progress *progress, const struct progress_place *place);
 
 /** A member that leaves while its client stays connected. */
 struct progress_leave {

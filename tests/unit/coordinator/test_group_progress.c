@@ -196,6 +196,49 @@ test_jobs(void)
 }
 
 static void
+test_scripts(void)
+{
+    /* Each run starts in two partitions, and may advance in the second, but never in the first. */
+    static const struct {
+        int64_t committed, gap_ms, age_ms;
+        bool advances, leaves, is_named;
+    } rows[] = {
+        {3, 20000, 90000, .advances = true, .leaves = true}, /* it takes a part of a backlog */
+        {-1, 20000, 90000, .advances = true, .leaves = true},
+        {3, 60000, 5000, .advances = true, .leaves = true}, /* cron starts it */
+        {-1, 60000, .leaves = true},                        /* it never commits */
+        {3, 20000, 5000, .advances = true, .leaves = true, .is_named = true},
+        {3, 60000, 90000, .advances = true, .is_named = true},
+        {3, 60000, 90000, .leaves = true, .is_named = true},
+        {-1, 20000, .leaves = true, .is_named = true},
+        {-1, 60000, .is_named = true},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        begin(rows[i].committed);
+        struct progress_place other = {.partition = 3};
+        for (int run = 1; run <= 10; run++) {
+            /* A supervisor that raises its delay does not end the verdict. */
+            now_ms += rows[i].is_named && run > 4 ? 300000 : rows[i].gap_ms;
+            uint64_t member = group_progress_add_member(&progress);
+            start_at(3);
+            group_progress_start(&progress, now_ms, &other,
+                &(struct progress_start){.record = other.committed, .age_ms = rows[i].age_ms});
+            if (rows[i].is_named && run >= 4)
+                expect(PROGRESS_REPEATING, 3, run);
+            else
+                expect_fine();
+
+            other.committed += rows[i].advances;
+            for (int j = 0; rows[i].leaves && j < 2; j++)
+                group_progress_leave_unexplained(
+                    &progress, now_ms, j ? &other : &place, &(struct progress_leave){}, INT32_MAX);
+            group_progress_end_member(&progress, member);
+        }
+    }
+    begin(0);
+}
+
+static void
 test_replays(void)
 {
     begin(-1);
@@ -267,6 +310,7 @@ static const struct unit_case cases[] = {
     {"a Kafka member is hung only where it has started and never moved", test_unexplained_leave},
     {"members that keep starting at a record repeat, also without a commit", test_repeating},
     {"jobs that start often do not repeat", test_jobs},
+    {"scripts that poll once and leave do not repeat", test_scripts},
     {"a Kafka group without a commit repeats only if it replays the log", test_replays},
     {"a rolling deployment does not repeat", test_rolling_deployment},
     {"a partition with an old record is unowned after a rebalance", test_unowned},

@@ -206,6 +206,24 @@ test_no_commit(void)
     }
 }
 
+static void
+test_script_from_cron(void)
+{
+    for (int is_kafka = 0; is_kafka <= 1; is_kafka++) {
+        begin(is_kafka);
+        for (int run = 0; run < 5; run++) {
+            api_fixture_advance(&f, 60000);
+            join("g");
+            fetch_offset(MEMBER, "g", !is_kafka);
+            fetch_records(0);
+            fetch_records(5);
+            leave("g", 0, 1, false);
+            expect_report(OWNER, NULL);
+        }
+        api_fixture_fini(&f);
+    }
+}
+
 /** Makes the only member of the classic group g assign itself t:0, or nothing. */
 static const char *
 assign(const char *member_id, bool has_partition)
@@ -267,6 +285,8 @@ static const struct unit_case cases[] = {
     {"names a hung libbus member, its record and the command", test_hung},
     {"names a Kafka member that leaves where it has started", test_kafka_hung},
     {"names members that end before the first commit, if they read old records", test_no_commit},
+    {"does not name a script that reads one record each minute, and never commits",
+        test_script_from_cron},
     {"names an unowned partition and a hung member of a classic group", test_classic},
     {NULL, NULL},
 };
