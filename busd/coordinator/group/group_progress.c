@@ -248,6 +248,16 @@ is_repeating(const struct progress_partition *p, int64_t now_ms, int64_t committ
     return now_ms - p->last_start_ms < PROGRESS_GRACE_MS + 2 * p->gap_ms;
 }
 
+bool
+group_progress_has_restarts(const struct group_progress *progress, int64_t now_ms)
+{
+    for (const struct progress_partition *p = progress->partitions; p; p = p->hh.next)
+        if (p->committed < 0 && p->start_count > 1 &&
+            now_ms - p->last_start_ms <= PROGRESS_START_GAP_MS_MAX)
+            return true;
+    return false;
+}
+
 /* ---- hung ------------------------------------------------------------------------------------ */
 
 static void

@@ -134,6 +134,9 @@ void group_progress_each(const struct group_progress *progress,
 struct progress_verdict group_progress_judge(
     const struct group_progress *progress, int64_t now_ms, const struct progress_place *place);
 
+/** Returns true if members keep starting at a record before the first commit in its partition. */
+bool group_progress_has_restarts(const struct group_progress *progress, int64_t now_ms);
+
 /** Returns the offset at which a member has left with known records in hand, or -1. */
 int64_t group_progress_held_offset(
     const struct group_progress *progress, const struct progress_place *place);

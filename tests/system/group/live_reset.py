@@ -17,7 +17,7 @@ from harness import expect_failure
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import connection, txn  # noqa: E402
 
-UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_MEMBER_ID = 3, 25
+UNKNOWN_TOPIC_OR_PARTITION, UNKNOWN_MEMBER_ID, STALE_MEMBER_EPOCH = 3, 25, 113
 STATE_WRITE = "before:pwrite@/topics/__consumer_offsets:1+:ENOSPC"
 
 bus = harness.Bus(settings={**group_member.SETTINGS, "listeners": "127.0.0.1:0"})
@@ -95,6 +95,30 @@ def test_skip(setting):
     reset(name, name, 7)
     poll_until(lambda: member.events[-1] == f"assigned {name} 0 7", member)
     poll_until(lambda: member.read[-1] == (name, 0, 7), member)
+
+
+def test_late_commit():
+    """A commit from before a reset is rejected, also once its member has joined again."""
+    create_topic(bus, "late", records=5)
+    member = {"GroupId": "late", "MemberId": "m"}
+    topics = [{"Name": "late", "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1}]}]
+    with connection.Client(bus.kafka()[0], transport="tcp") as client:
+
+        def join():
+            request = {"SubscribedTopicNames": ["late"], "TopicPartitions": [], **member}
+            response = client.call("ConsumerGroupHeartbeat", 1, RebalanceTimeoutMs=60000, **request)
+            return response["ErrorCode"] == 0 and response["MemberEpoch"]
+
+        def commit(epoch):
+            request = {"GenerationIdOrMemberEpoch": epoch, "Topics": topics, **member}
+            return txn.errors(client.call("OffsetCommit", 9, **request))[0]
+
+        old_epoch = harness.until(join, "the join")
+        reset("late", "late", 3)
+        assert commit(old_epoch) == UNKNOWN_MEMBER_ID
+        new_epoch = join()
+        assert (commit(old_epoch), committed("late")) == (STALE_MEMBER_EPOCH, [3])
+        assert (commit(new_epoch), committed("late")) == (0, [1])
 
 
 def test_rejected():

@@ -209,7 +209,9 @@ test_no_commit(void)
 static void
 test_script_from_cron(void)
 {
-    for (int is_kafka = 0; is_kafka <= 1; is_kafka++) {
+    enum { KAFKA, LIBBUS, OLD_LIBBUS }; /* the last does not say what it has in hand */
+    for (int client = KAFKA; client <= OLD_LIBBUS; client++) {
+        bool is_kafka = client == KAFKA;
         begin(is_kafka);
         for (int run = 0; run < 5; run++) {
             api_fixture_advance(&f, 60000);
@@ -217,11 +219,26 @@ test_script_from_cron(void)
             fetch_offset(MEMBER, "g", !is_kafka);
             fetch_records(0);
             fetch_records(5);
-            leave("g", 0, 1, false);
+            leave("g", 0, client == LIBBUS, false);
             expect_report(OWNER, NULL);
         }
         api_fixture_fini(&f);
     }
+}
+
+static void
+test_growing_delay(void)
+{
+    begin(false);
+    for (int run = 1; run <= 10; run++) {
+        join("g");
+        fetch_offset(MEMBER, "g", true);
+        leave("g", 0, 0, false);
+        for (int i = 0; i < (run < 4 ? 1 : 30); i++)
+            api_fixture_advance(&f, 10000);
+    }
+    expect_report(OWNER, "g in t:0 at offset 0 (10 members have started there");
+    api_fixture_fini(&f);
 }
 
 /** Makes the only member of the classic group g assign itself t:0, or nothing. */
@@ -287,6 +304,8 @@ static const struct unit_case cases[] = {
     {"names members that end before the first commit, if they read old records", test_no_commit},
     {"does not name a script that reads one record each minute, and never commits",
         test_script_from_cron},
+    {"a group without offsets does not expire between the restarts of its member",
+        test_growing_delay},
     {"names an unowned partition and a hung member of a classic group", test_classic},
     {NULL, NULL},
 };
