@@ -18,7 +18,7 @@ LINTS = \
 	tests/lint/man.sh \
 	tests/lint/optional.sh \
 	tests/lint/platform.sh \
-	tests/lint/public_code.sh \
+	tests/packages/public_code.sh \
 	tests/lint/symbols.sh
 TESTS += $(LINTS)
 
@@ -26,7 +26,7 @@ TESTS += $(LINTS)
 STYLE_LINTS = \
 	tests/lint/analyze.sh \
 	tests/lint/clippy.sh \
-	tests/lint/eslint.sh \
+	tests/lint/eslint/run.sh \
 	tests/lint/format.sh \
 	tests/lint/groff.sh \
 	tests/lint/mypy.sh \

@@ -7,7 +7,7 @@
  *
  * Invariant: a batch that may be retried is neither deleted nor compacted before a saved state
  * covers it. Where waiting for that would never end, as on a full disk, the deletion proceeds. If
- * even the state in memory lacks batches, DATA_LOSS_PRODUCER_STATE is reported. See
+ * no later save can make up for that, DATA_LOSS_PRODUCER_STATE is reported. See
  * docs/design/storage.md.
  */
 #include "storage/log/producer_scan.h"
@@ -61,18 +61,18 @@ log_manager_set_producer_ops(struct log_manager *manager, const struct producer_
 }
 
 /*
- * Logs this thread's error, which has kept the producer state from being saved. If the state in
- * memory is complete, nothing is lost: busd still recognizes each retry, and the next save makes up
- * for this one. Health must then not report a loss, which would outlast the cause by a day.
+ * Logs this thread's error, which has kept the producer state from being saved. If the cause is
+ * temporary, nothing is lost: busd still recognizes each retry, and the next save makes up for this
+ * one. Health must then not report a loss, which would outlast the cause by a day.
  */
 static void
-report_unsaved_state(struct log *log, bool is_complete)
+report_unsaved_state(struct log *log, bool is_temporary)
 {
     trace(TRACE_WARNING,
         "%s: cannot save producer state; %sretries of old batches may not be recognized as "
         "duplicates: %s",
-        log->name, is_complete ? "if busd crashes before the next save, " : "", err_text());
-    if (!is_complete)
+        log->name, is_temporary ? "if busd crashes before the next save, " : "", err_text());
+    if (!is_temporary)
         log_report_data_loss(log, DATA_LOSS_PRODUCER_STATE);
 }
 
@@ -429,8 +429,9 @@ producer_scan_before_delete(struct log *log, int64_t offset)
 
     /* The disk is full, or the state cannot be read. Waiting would never end, because only the
      * deletion frees space or removes an unreadable segment. Nor may a state that is too large for
-     * the metastore stop retention, since any client can invent producers. */
-    report_unsaved_state(log, has_state);
+     * the metastore stop retention, since any client can invent producers. No later save would make
+     * up for that one. */
+    report_unsaved_state(log, has_state && rc != -BUS_ERR_LIMIT_REACHED);
     return 0;
 }
 

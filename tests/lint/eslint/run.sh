@@ -1,7 +1,7 @@
 #!/bin/bash
 # SPDX-License-Identifier: Apache-2.0
 # Runs eslint, with the rules in eslint.config.cjs, on new JavaScript files and on changed lines.
-. "$(dirname "$0")/files.sh"
+. "$(dirname "$0")/../files.sh"
 
 export NODE_PATH=${top_builddir:?run by make check-style}/tests/lint/eslint/node_modules
 eslint=$NODE_PATH/.bin/eslint

@@ -3,7 +3,7 @@
 # Other projects compile some of our code, with compilers of their own choice. Checks that it needs
 # nothing of C23: each public header is C11 and C++11, and the module that pip builds is C11.
 # tests/bindings/cpp.py compiles the C++ binding as C++20.
-. "$(dirname "$0")/files.sh"
+. "$(dirname "$0")/../lint/files.sh"
 
 bad=0
 flags=(-Wall -Wextra -Werror -fsyntax-only -Ilibbus)
