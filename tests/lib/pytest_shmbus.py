@@ -118,6 +118,7 @@ def skip_reason(item):
 def pytest_runtest_setup(item):
     if reason := skip_reason(item):
         pytest.skip(reason)
+    harness.is_delayed = harness.DELAY and not item.get_closest_marker("undelayed")
 
 
 # ---- which cases run -----------------------------------------------------------------------------

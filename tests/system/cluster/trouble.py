@@ -22,6 +22,8 @@ import history
 import pytest
 import small_disk
 
+pytestmark = pytest.mark.undelayed("deleting hundreds of partitions would take minutes")
+
 SEED = int(os.environ.get("SHMBUS_SEED", 1))
 
 # From busd/transport/peer_messages.def and message.h.

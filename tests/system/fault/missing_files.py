@@ -18,6 +18,7 @@ import cluster
 import cluster_load
 import harness
 import pytest
+import waiting
 
 RECORDS = 70
 VALUE = "x" * 50000
@@ -384,6 +385,28 @@ def test_no_reset():
         options = ("-e", "-o", "0", "-X", "auto.offset.reset=none", "-f", "%o\n")
         done = bus.busctl("consume", *options, "plain.middle.deleted", check=False)
         assert done.returncode == 1 and named_offsets(done.stderr) == lost, done
+
+
+def test_member_waits_for_recovery():
+    """A new member waits for a recovery that takes longer than its attempt to open the partition."""
+    with harness.Bus(settings=SETTINGS) as bus:
+        slow = bus.directory / "slow"
+        bus.start(env=bus.environment(fault="worker:fallocate@/t-0:1+:hold", when=slow))
+        create(bus, "t")
+        wait_stored(bus, "t")
+
+        # The recovery cannot begin while the next segment is being preallocated.
+        slow.touch()
+        bus.busctl("produce", "--acks", 1, "-X", "batch.size=128", "t", stdin=f"{VALUE}\n" * 12)
+        harness.until((bus.directory / "faults").exists, "the preallocation")
+        os.truncate(segments_of(bus, "t")[-1], 0)
+
+        command = bus.program("busctl"), "--socket", bus.socket, "consume", "-G", "g", "-c", 1, "t"
+        member = bus.spawn(command, "member")
+        bus.busd.wait_for_line("starting a new generation")
+        waiting.let_time_pass(0.8)  # more than READER_BUSD_WAIT_MS
+        slow.unlink()
+        assert member.wait() == 0, member.tail()
 
 
 def writer_continues(size):

@@ -49,6 +49,7 @@ ACCESS_SETTINGS = {} if DIRECT else {"topic.access.direct": ""}
 # With SHMBUS_DELAY=yes, the background threads of busd are slow. A test that asserts before one of
 # them has acted then fails in every run, and not just in one of a hundred.
 DELAY = os.environ.get("SHMBUS_DELAY") == "yes"
+is_delayed = DELAY  # false in a case with the marker "undelayed"
 DELAYS = "worker:unlink:1+:delay:100;worker:rename:1+:delay:100;worker:fdatasync:1+:delay:20"
 
 # Matches the start of a sanitizer report on standard error.
@@ -470,7 +471,7 @@ class Bus:
         env = env or self.environment()
 
         # A test that preloads a shim itself controls the order of events.
-        if DELAY and "LD_PRELOAD" not in env:
+        if is_delayed and "LD_PRELOAD" not in env:
             asan = env.get("ASAN_OPTIONS", "") + ":verify_asan_link_order=0"
             env = {**env, "LD_PRELOAD": str(SHIM), "SHMBUS_FAULT": DELAYS, "ASAN_OPTIONS": asan}
 

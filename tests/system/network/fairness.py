@@ -149,6 +149,7 @@ def arrived_ms_ago(client):
     return struct.unpack_from("=I", info, last_data_recv)[0]
 
 
+@pytest.mark.undelayed("thousands of slow flushes outlast the request")
 def test_auto_creation_is_fair():
     """Automatic topic creation does not block other clients."""
     with running_bus(**{"auto.create.topics.enable": "true"}) as bus:
