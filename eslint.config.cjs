@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The rules of tests/lint/eslint/run.sh. This is CommonJS, because only require() searches NODE_PATH,
-// and the packages are in the build directory.
+// The rules of tests/lint/eslint/run.sh. This is CommonJS, because only require() searches
+// NODE_PATH, and the packages are in the build directory.
 const js = require("@eslint/js");
 const globals = require("globals");
 

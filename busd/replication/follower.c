@@ -314,7 +314,7 @@ follower_send(struct replication *r, struct replication_peer *peer)
     while (peer->reports && fetch.partitions_count < REPLICATION_BATCH_MAX) {
         struct replica *replica = peer->reports;
         dequeue_report(replica);
-        fetch.partitions_count += fill_entry(replica, &fetch.partitions[fetch.partitions_count]);
+        fetch.partitions_count += fill_entry(replica, fetch.partitions + fetch.partitions_count);
     }
 
     peer->sent_rights_epoch = fetch.rights_epoch;

@@ -584,7 +584,7 @@ leader_on_fetch(
     buf_clear(&r->records);
     for (int32_t i = 0; i < fetch->partitions_count; i++) {
         const struct peer_replica_fetch_partition *in = &fetch->partitions[i];
-        struct peer_replica_data_partition *out = &refusals.partitions[refusals.partitions_count];
+        struct peer_replica_data_partition *out = refusals.partitions + refusals.partitions_count;
         *out = (struct peer_replica_data_partition){.topic_id = in->topic_id,
             .partition = in->partition,
             .fetch_id = in->fetch_id,
@@ -961,7 +961,7 @@ send_turn(struct replication *r, struct replication_peer *peer, struct replica_s
     buf_clear(&r->records);
     while (*queue && data.partitions_count < REPLICATION_BATCH_MAX &&
            r->records.length < turn_bytes &&
-           fill_entry(*queue, turn_bytes, &data.partitions[data.partitions_count]))
+           fill_entry(*queue, turn_bytes, data.partitions + data.partitions_count))
         data.partitions_count++;
 
     /* The buffer may have moved while it grew, so the pointers into it are set only now. */

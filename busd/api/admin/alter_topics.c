@@ -70,7 +70,7 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
 {
     const struct delete_topics_request *request = r->message;
     struct delete_topics_response *response = r->response;
-    struct delete_topics_response_topic *out = &response->responses[index];
+    struct delete_topics_response_topic *out = response->responses + index;
 
     response->responses_count = index + 1;
     if (index < request->topics_count) {

@@ -47,10 +47,10 @@ fill_log(struct api_request *r, struct describe_quorum_response_topic_partition 
         bool is_caught_up = member->last_index >= status.commit_index;
         if (member->is_voter) {
             FILL_REPLICA(
-                &out->current_voters[out->current_voters_count], member, heard_ms, is_caught_up);
+                out->current_voters + out->current_voters_count, member, heard_ms, is_caught_up);
             out->current_voters_count++;
         } else {
-            FILL_REPLICA(&out->observers[out->observers_count], member, heard_ms, is_caught_up);
+            FILL_REPLICA(out->observers + out->observers_count, member, heard_ms, is_caught_up);
             out->observers_count++;
         }
     }

@@ -186,7 +186,7 @@ prepare_deletion(struct api_request *r, int32_t index, struct metadata_record *r
 {
     const struct delete_acls_request *request = r->message;
     struct delete_acls_response *response = r->response;
-    struct delete_acls_response_result *out = &response->filter_results[index];
+    struct delete_acls_response_result *out = response->filter_results + index;
     struct acl_deletion *deletion = proposal_iter_context(r);
     const struct acl *acl = NULL;
 

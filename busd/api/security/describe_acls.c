@@ -36,7 +36,7 @@ static int
 add_resource(struct api_request *r, const struct acl_binding *rule, size_t capacity)
 {
     struct describe_acls_response *out = r->response;
-    struct describe_acls_response_resource *entry = &out->resources[out->resources_count];
+    struct describe_acls_response_resource *entry = out->resources + out->resources_count;
     entry->resource_type = (int8_t)rule->resource;
     entry->pattern_type = (int8_t)rule->pattern;
     entry->resource_name = copy(r, rule->name);

@@ -127,7 +127,7 @@ list_partition(struct api_request *r, const struct describe_producers_request_to
     struct describe_producers_response_topic *out)
 {
     struct listing_cursor *cursor = r->state;
-    struct describe_producers_response_topic_partition *entry = &out->partitions[cursor->partition];
+    struct describe_producers_response_topic_partition *entry = out->partitions + cursor->partition;
     entry->partition_index = requested->partition_indexes[cursor->partition];
     int rc = list_producers(r, requested->name, entry->partition_index, entry);
     if (rc == TRACKER_CATCHING_UP) {

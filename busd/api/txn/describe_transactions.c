@@ -18,6 +18,7 @@
 /** The response first has all candidates. Rights and the pattern are applied in time slices. */
 struct listing {
     struct pattern *pattern; /* may be NULL */
+    struct list_transactions_response_state *states; /* the array of the response */
     int32_t candidates, checked;
 };
 
@@ -57,7 +58,7 @@ list_candidates(struct api_request *r, struct listing *listing)
     size_t id_count = (size_t)request->producer_id_filters_count;
     out->unknown_state_filters =
         arena_array(&r->arena, (size_t)request->state_filters_count, sizeof(char *));
-    out->transaction_states =
+    out->transaction_states = listing->states =
         wire_array(&list_transactions_response_state_schema, &r->arena, HASH_COUNT(e));
     if (!out->unknown_state_filters || !out->transaction_states)
         return -BUS_ERR_NO_MEMORY;
@@ -76,7 +77,7 @@ list_candidates(struct api_request *r, struct listing *listing)
         const char *id = arena_string(&r->arena, e->id, strlen(e->id));
         if (!id)
             return -BUS_ERR_NO_MEMORY;
-        out->transaction_states[listing->candidates++] = (struct list_transactions_response_state){
+        listing->states[listing->candidates++] = (struct list_transactions_response_state){
             id, e->txn.producer.id, txn_state_name(state)};
     }
     return 0;
@@ -89,7 +90,7 @@ filter_candidates(struct api_request *r)
     struct listing *listing = r->state;
     int64_t since_ms = request_now_ms(r);
     while (listing->checked < listing->candidates) {
-        struct list_transactions_response_state entry = out->transaction_states[listing->checked++];
+        struct list_transactions_response_state entry = listing->states[listing->checked++];
         /* The id may have expired while the request yielded, and then has no owner to check. */
         int rc = txn_coordinator_find(&r->api->deps.txns->coordinator, entry.transactional_id) &&
                  txn_request_may_describe(r, entry.transactional_id);
@@ -218,7 +219,7 @@ handle_describe_transactions(struct api_request *r)
     r->wake = handle_describe_transactions;
     while (out->transaction_states_count < request->transactional_ids_count) {
         struct describe_transactions_response_state *entry =
-            &out->transaction_states[out->transaction_states_count];
+            out->transaction_states + out->transaction_states_count;
         entry->transactional_id = request->transactional_ids[out->transaction_states_count++];
         int rc = describe_transaction(r, entry->transactional_id, entry);
         if (rc == -BUS_ERR_NO_MEMORY)

@@ -43,7 +43,7 @@ list_jobs(const struct share_leader *l, struct job_cursor *cursor, int32_t max_j
     struct share_list_jobs_result *response)
 {
     while (response->jobs_count < max_jobs) {
-        struct share_list_jobs_result_job *job = &response->jobs[response->jobs_count];
+        struct share_list_jobs_result_job *job = response->jobs + response->jobs_count;
         if (!job_cursor_next(cursor, now_ms(l), job))
             return;
         response->jobs_count++;

@@ -42,6 +42,7 @@ def start_offset(bus, topic):
 
 
 @small_disk.needs("tmpfs")
+@pytest.mark.undelayed("no cleaner keeps up on such a slow disk")
 def test_compaction_keeps_up():
     """Compacted partitions take more updates than fit.
 
