@@ -141,8 +141,10 @@ view_progress_free(struct progress_page **page)
 {
     if (!*page)
         return;
-    while ((*page)->queries)
-        free_query((*page)->queries);
+
+    struct row_query *q, *next;
+    DL_FOREACH_SAFE((*page)->queries, q, next)
+    free_query(q);
     json_decref((*page)->page);
     free(*page);
     *page = nullptr;

@@ -116,6 +116,7 @@ def test_bounded(bus):
         assert now.keys() == first.keys() and sum(now.values()) <= 4 * MIB, (first, now)
 
 
+@pytest.mark.undelayed("each of its thousands of rolls renames a file")
 def test_lapped_reader(bus):
     """A reader is lapped many times."""
     create(bus, "laps")

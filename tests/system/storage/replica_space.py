@@ -138,6 +138,7 @@ def test_new_broker():
     for broker in (b, c):
         set_limit(broker, -1)
         broker.wait_problem("disk_space", present=False, text="(data.max.bytes)")
+    a.wait_problem("broker_storage", present=False)
     a.busctl("topic", "alter", "-r", 3, "large", "first", "second")
     assert a.status()["unreplicated_topics"] == []
     assert "note:" not in run("cluster status").stdout
