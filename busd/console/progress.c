@@ -144,7 +144,9 @@ view_progress_free(struct progress_page **page)
 
     struct row_query *q, *next;
     DL_FOREACH_SAFE((*page)->queries, q, next)
-    free_query(q);
+    {
+        free_query(q);
+    }
     json_decref((*page)->page);
     free(*page);
     *page = nullptr;

@@ -602,6 +602,17 @@ pread64(int fd, void *to, size_t n, off64_t at)
     return pread(fd, to, n, at);
 }
 
+/* With _FORTIFY_SOURCE, this replaces the calls whose buffer has a known size. */
+ssize_t __pread_chk(int fd, void *to, size_t n, off_t at, size_t size);
+
+ssize_t
+__pread_chk(int fd, void *to, size_t n, off_t at, size_t size)
+{
+    if (n > size)
+        abort();
+    return pread(fd, to, n, at);
+}
+
 ssize_t
 pwrite(int fd, const void *from, size_t n, off_t at)
 {

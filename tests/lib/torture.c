@@ -160,6 +160,8 @@ WRAP_SYSTEM(int, __open_2, (const char *path, int flags), (path, flags)) /* _FOR
 WRAP_SYSTEM(int, __openat_2, (int dir, const char *path, int flags), (dir, path, flags))
 WRAP_SYSTEM(int, pipe2, (int fds[2], int flags), (fds, flags))
 WRAP_SYSTEM(ssize_t, pread, (int fd, void *to, size_t n, off_t at), (fd, to, n, at))
+WRAP_SYSTEM(ssize_t, __pread_chk, (int fd, void *to, size_t n, off_t at, size_t size),
+    (fd, to, n, at, size))
 WRAP_SYSTEM(ssize_t, pwrite, (int fd, const void *from, size_t n, off_t at), (fd, from, n, at))
 WRAP_SYSTEM(ssize_t, read, (int fd, void *to, size_t n), (fd, to, n))
 WRAP_SYSTEM(ssize_t, recvmsg, (int fd, struct msghdr *message, int flags), (fd, message, flags))

@@ -69,9 +69,13 @@ class Machine:
         """Leaves only these C compilers. Each is the preprocessor, with a macro as its version."""
         for name in "gcc", "gcc-16", "clang", "clang-22":
             (self.bin / name).unlink(missing_ok=True)
-        self.stub("cc", f'PATH={os.environ["PATH"]} exec {CC} -undef "$@"')
+
+        # cc hides its version only from the check, since the system's headers need it.
+        real = f'PATH={os.environ["PATH"]} exec {CC}'
+        unknown = f"{real} -U__GNUC__ -U__clang_major__"
+        self.stub("cc", f'[ "$1" != -std=c23 ] || {unknown} "$@"\n{real} "$@"')
         for name, macro in macros.items():
-            self.stub(name, f'exec cc -D{macro} "$@"')
+            self.stub(name, f'{unknown} -D{macro} "$@"')
 
     def identify_as(self, *fields):
         write(self.root / "os-release", "\n".join(fields) + "\n")
@@ -233,7 +237,7 @@ def test_installs_clang(machine):
         assert calls.read_text() == ""
 
     machine.provide_compilers({"gcc": "__GNUC__=15", "clang": "__clang_major__=21"})
-    write_script(machine.root / "clang-22", 'exec cc -D__clang_major__=22 "$@"')
+    write_script(machine.root / "clang-22", 'exec cc "$@" -D__clang_major__=22')
     machine.stub("apt-get", f'case "$*" in *" install clang-22") cp ~/clang-22 {machine.bin}; esac')
     machine.quickstart("build")
     assert (machine.bin / "clang-22").exists()

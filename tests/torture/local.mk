@@ -11,7 +11,7 @@ TORTURE_WRAPS = \
 	-Wl,--wrap=pread,--wrap=pwrite,--wrap=read,--wrap=recvmsg,--wrap=rename,--wrap=renameat \
 	-Wl,--wrap=sendmsg,--wrap=socket,--wrap=socketpair,--wrap=write \
 	-Wl,--wrap=open,--wrap=openat,--wrap=shm_open,--wrap=mmap,--wrap=mremap,--wrap=munmap \
-	-Wl,--wrap=__open_2,--wrap=__openat_2,--wrap=pthread_create
+	-Wl,--wrap=__open_2,--wrap=__openat_2,--wrap=__pread_chk,--wrap=pthread_create
 
 check_PROGRAMS += tests/torture/torture
 TESTS += tests/torture/torture

@@ -392,8 +392,9 @@ prepare_increments(struct api_request *r, int32_t index, struct metadata_record 
     const struct incremental_alter_configs_request *request = r->message;
     const struct incremental_alter_configs_request_resource *requested = &request->resources[index];
     struct incremental_alter_configs_response *response = r->response;
+    auto out = response->responses + index;
     if (is_declaration(r, index))
-        return prepare_declaration(r, requested, record, &response->responses[index].differences);
+        return prepare_declaration(r, requested, record, &out->differences);
 
     struct resource resource;
     struct change_list changes;

@@ -388,7 +388,7 @@ def test_no_reset():
 
 
 def test_member_waits_for_recovery():
-    """A new member waits for a recovery that takes longer than its attempt to open the partition."""
+    """A new member waits for a recovery that outlasts its attempt to open the partition."""
     with harness.Bus(settings=SETTINGS) as bus:
         slow = bus.directory / "slow"
         bus.start(env=bus.environment(fault="worker:fallocate@/t-0:1+:hold", when=slow))
