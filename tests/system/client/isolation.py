@@ -18,6 +18,8 @@ from kafka_wire import text
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
 from wire_client import batches, connection, share  # noqa: E402
 
+pytestmark = pytest.mark.undelayed("deleting hundreds of partitions would take minutes")
+
 INIT_PRODUCER_ID, ADD_PARTITIONS_TO_TXN, END_TXN = 22, 24, 26
 COORDINATOR_IS_BUSY = (14, 15, 16, 51)
 TRANSACTIONAL = 16
