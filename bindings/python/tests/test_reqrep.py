@@ -176,6 +176,18 @@ class RequestTest(BusTest):
                 responder.close(0.01)
         responder.close()
 
+    def test_closing_a_requester_logs_no_failure(self):
+        """A request may have its reply before busd has acknowledged it, or may not matter."""
+        self.responder()
+        requester = shmbus.Requester(self.topic, {**self.config(), "direct": "never"})
+        requester.submit(timeout=None)
+
+        with mock.patch("logging.Logger.handle") as handle, self.bus.paused():
+            requester.submit(timeout=None)
+            requester.close()
+        messages = [call.args[0].getMessage() for call in handle.call_args_list]
+        self.assertEqual([text for text in messages if "have failed" in text], [])
+
     def test_a_forked_child_cannot_reply(self):
         self.run_program(
             *self.script(
