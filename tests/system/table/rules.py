@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The rules of <bus/table.h>, one by one. model.py combines them at random."""
 
+import os
 import pwd
 import re
 import shutil
@@ -545,7 +546,9 @@ def test_alter_retention_in_a_program(bus, name):
         }}"""
     )
     env = bus.environment(extra={"BUS_SOCKET": bus.socket})
-    bus.run(bus.compile(source), env=env).check_returncode()
+    flags = os.environ["MODE_CFLAGS"].split()  # the sanitizer of libbus, if it has one
+    done = bus.run(bus.compile(source, *flags), env=env)
+    assert done.returncode == 0, done
     put(client, new="2")
     assert handle(bus, name).entries() == {"new": "2"}
 
