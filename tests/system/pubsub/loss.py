@@ -31,6 +31,11 @@ def metric(bus):
     return int(re.search(r"(?m)^shmbus_reader_lost_records_total\S* (\d+)", text)[1])
 
 
+def count_heartbeats(bus):
+    pattern = r'(?m)^shmbus_request_duration_seconds_count\S*"ConsumerGroupHeartbeat"\S* (\d+)'
+    return sum(map(int, re.findall(pattern, web.get(bus, "/metrics").text)))
+
+
 def overtake(bus, publisher):
     """Publishes more than the topic keeps. Returns the number of messages that are deleted."""
     publisher(f"publish(p, range({SENT}))")
@@ -134,6 +139,33 @@ def test_member_takes_over(bus):
     other = second if owner is first else first
     owner("s.commit(); s.close()")
     assert other("numbers(s, 1), s.counters()['lost_records']") == ([1], 0)
+
+
+def test_takeover_without_a_commit(bus):
+    """A member that has waited for its topic does not count what was deleted before it took over.
+    Another member has read that, although it has committed nothing."""
+    first, second = Program(bus), Program(bus)
+    first(JOIN)
+    second(JOIN)
+    first(f"{SMALL}; publish(p, [0])")
+
+    def poll(member):
+        return member("s.poll(0.01) is not None")
+
+    owner = harness.until(lambda: next(filter(poll, (first, second)), None), "a message")
+    other = second if owner is first else first
+
+    # The other member polls until each has had further heartbeats.
+    before = count_heartbeats(bus)
+    harness.until(lambda: poll(other) or count_heartbeats(bus) >= before + 6, "the heartbeats")
+
+    for number in range(1, SENT):
+        first(f"publish(p, [{number}])")
+        assert owner("numbers(s, 1)") == [number]
+    owner("s.close()")
+
+    assert other("numbers(s, 1)[0]") > 0
+    assert other("s.counters()['lost_records']") == 0
 
 
 def test_members_that_miss_nothing(bus):
