@@ -250,8 +250,14 @@ receive_request(struct http_connection *c)
     if (status == HTTP_PENDING) {
         ssize_t n = c->stream.ops->receive(
             &c->stream, c->input + c->received, sizeof c->input - c->received);
-        if (n <= 0)
-            return n < 0 && wait_for(c, stream_receive_events(&c->stream));
+        if (n == 0 || (n < 0 && !wait_for(c, stream_receive_events(&c->stream))))
+            return false;
+
+        /* No event will announce the input that TLS has read together with a key update. */
+        if (n < 0 && c->stream.ops->pending(&c->stream))
+            http_schedule(c);
+        if (n < 0)
+            return true;
         c->received += (size_t)n;
         status = http_head_parse(c->input, c->received, &c->head);
     }

@@ -302,6 +302,45 @@ def test_key_update():
             client.until(lambda p, total=total: p.out_path.stat().st_size > total, "a response")
 
 
+def unread_bytes(port):
+    """Returns the bytes that wait in the connected sockets of a local port."""
+    rows = [line.split() for line in pathlib.Path("/proc/net/tcp").read_text().splitlines()[1:]]
+    queues = [row[4] for row in rows if row[1].endswith(f":{port:04X}") and row[3] == "01"]
+    return sum(int(queue.split(":")[1], 16) for queue in queues)
+
+
+@pytest.mark.skipif(KERNEL_TLS.exists(), reason="kernel TLS does not support key updates")
+@pytest.mark.parametrize("listener", ["Kafka", "HTTP"])
+def test_request_after_key_update(rsa_bus, listener):
+    """A request that is read together with a key update gets its response, {listener}."""
+    bus, _, addresses = rsa_bus
+    host, port = addresses[listener]
+    request, expected = {
+        "Kafka": (wire.Client.frame(wire.API_VERSIONS, 0, b"", 0x41424344, "x" * 100), b"ABCD"),
+        "HTTP": (b"GET /%s HTTP/1.1\r\nHost: localhost\r\n\r\n" % (b"x" * 100), b"HTTP/1.1 4"),
+    }[listener]
+    command = ["openssl", "s_client", "-connect", f"{host}:{port}"]
+    client = bus.spawn(command, f"openssl-{listener}", stdin=subprocess.PIPE)
+
+    def send(text):
+        client.popen.stdin.write(text)
+        client.popen.stdin.flush()
+
+    def has_responses(count):
+        return client.out_path.read_bytes().partition(b"Verify return")[2].count(expected) >= count
+
+    send(request)  # after its response, busd has completed the handshake
+    client.until(lambda _: has_responses(1), "the first response")
+    with bus.paused():
+        send(b"k\n")
+        client.until(lambda p: "KEYUPDATE" in p.err(), "new keys")
+        send(request)
+        client.until(lambda _: unread_bytes(port) > len(request), "the request in the socket")
+
+    client.until(lambda _: has_responses(2), "the second response")
+    client.popen.stdin.close()
+
+
 @pytest.mark.skipif(not KERNEL_TLS.exists(), reason="the kernel's tls module is not loaded")
 @pytest.mark.needs("strace")
 def test_kernel_encrypts():
