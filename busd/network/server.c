@@ -41,8 +41,8 @@ enum {
     SERVER_FDS_FACTOR = 16,    /* pipelined_fds_max is this multiple of client.max.fds */
     LOCAL_RESERVE_DIVISOR = 8, /* 1/8 of each limit is reserved for local clients */
     FDS_PER_CONNECTION = 3,    /* its socket, its kick eventfd, and one left for the logs */
-    /* Batches in the validator per entity: one running and one queued. This bounds how long one
-     * entity can delay the others. */
+    /* Batches in the validator per entity, running or queued. This bounds how long one entity can
+     * delay the others. */
     ENTITY_VALIDATIONS_MAX = 2,
 };
 

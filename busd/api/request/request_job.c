@@ -7,6 +7,7 @@
 #include "base/check.h"
 #include "base/err.h"
 #include "quota/resource_limit.h"
+#include "runtime/worker.h"
 
 #include <stdlib.h>
 
@@ -22,12 +23,25 @@ release_slot(struct request_job *job)
     wait_list_wake(&r->api->validator_waiters);
 }
 
+static bool
+entity_has_slot(const struct api_request *r)
+{
+    return !r->session->limits ||
+           resource_limit_allows(r->session->limits, RESOURCE_VALIDATIONS, 1);
+}
+
+bool
+request_job_has_spare_thread(const struct api_request *r)
+{
+    return entity_has_slot(r) && worker_pool_has_room(r->api->deps.validator);
+}
+
 /** Returns 0, QUEUE_FULL if the queue or the entity's allowance of it is full, or NO_MEMORY. */
 static int
 start_job(struct api_request *r, struct request_job *job)
 {
     struct resource_limit *limits = r->session->limits;
-    if (limits && !resource_limit_allows(limits, RESOURCE_VALIDATIONS, 1))
+    if (!entity_has_slot(r))
         return -BUS_ERR_QUEUE_FULL;
     int rc = async_job_start(&job->job, &r->task, r->api->deps.validator);
     if (rc != 0)

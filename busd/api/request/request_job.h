@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Work of a request that runs on the validator thread. The thread takes jobs in order, and a quota
- * entity may have only two there, so one entity cannot keep the others waiting for long.
+ * Work of a request that runs on the validator thread, of which a large host has a pool. The jobs
+ * start in order, and a quota entity may have only two there, so one entity cannot keep the others
+ * waiting for long.
  *
  * Thread: event loop.
  */
@@ -31,6 +32,9 @@ enum {
  * repeats the call.
  */
 int request_job_run(struct api_request *r, struct request_job *job);
+
+/** Returns true if the validator is a pool, in which a job of this request would start at once. */
+bool request_job_has_spare_thread(const struct api_request *r);
 
 /** Frees a job, which may be NULL, or cancels it if it has been started. */
 void request_job_release(struct request_job *job);

@@ -5,6 +5,8 @@
 #include "api/data/produce_validate.h"
 #include "api/request/request.h"
 #include "base/bytes.h"
+#include "base/check.h"
+#include "base/clock.h"
 #include "base/err.h"
 #include "partition/log_cache.h"
 #include "protocol/uvarint.h"
@@ -12,7 +14,10 @@
 #include "record/codec.h"
 #include "shm/append.h"
 #include "unit/fixture/api.h"
+#include "unit/fixture/crc_spy.h"
 
+#include <sched.h>
+#include <stdatomic.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -235,6 +240,113 @@ test_large_uncompressed_batch(void)
     CU_ASSERT_EQUAL(
         response->responses[0].partition_responses[0].error_code, BUS_ERR_CORRUPT_MESSAGE);
     tear_down();
+}
+
+/* ---- a pool of validators -------------------------------------------------------------------- */
+
+enum { POOL_THREADS = 2, POOL_DEADLINE_MS = 60000 };
+
+/* Relaxed: ordering would hide the races between the jobs from TSan. */
+static _Atomic int held_validations;
+static _Atomic bool may_validate;
+
+/** Holds each thread of the pool inside its validation, before it decompresses the batch. */
+static void
+hold_validation(void)
+{
+    char name[16];
+    MUST(pthread_getname_np(pthread_self(), name, sizeof name) == 0);
+    if (strcmp(name, "validator") != 0)
+        return;
+
+    atomic_fetch_add_explicit(&held_validations, 1, memory_order_relaxed);
+    while (!atomic_load_explicit(&may_validate, memory_order_relaxed))
+        sched_yield();
+}
+
+/**
+ * Sends a zstd batch that is large enough for a pool, and has one record with `key_bytes`. Returns
+ * true if the batch went to the validator.
+ */
+static bool
+produce_noise(int client, int32_t key_bytes)
+{
+    static uint8_t value[2 * PRODUCE_POOLED_BYTES_MIN];
+    for (size_t i = 0; i < sizeof value; i++)
+        value[i] = (uint8_t)(random() % 64);
+
+    struct builder_options options = BUILDER_OPTIONS_PLAIN;
+    const struct builder_record record = {
+        .ts = 1, .key = "k", .key_bytes = key_bytes, .value = value, .value_bytes = sizeof value};
+    const void *batch;
+    size_t bytes;
+    options.codec = CODEC_ZSTD;
+    builder_reset(&builder, &options);
+    CU_ASSERT_EQUAL_FATAL(builder_append(&builder, &record), BUILDER_OK);
+    CU_ASSERT_EQUAL_FATAL(builder_finish(&builder, &batch, &bytes), 0);
+    CU_ASSERT(bytes >= PRODUCE_POOLED_BYTES_MIN);
+
+    struct produce_request_topic_partition partition = {.records = {batch, (int32_t)bytes}};
+    struct produce_request_topic topic = {
+        .name = "t", .partition_data = &partition, .partition_data_count = 1};
+    struct produce_request request = {
+        .acks = 1, .timeout_ms = 10000, .topic_data = &topic, .topic_data_count = 1};
+    (void)api_fixture_send(&f, client, API_PRODUCE, 9, &request);
+    return f.clients[client].limits.used[RESOURCE_VALIDATIONS] > 0;
+}
+
+static const struct produce_response_topic_partition *
+await_produced(int client)
+{
+    const struct produce_response *response = await_response(client);
+    return response->responses[0].partition_responses;
+}
+
+static void
+init_pool(struct api_fixture *fixture)
+{
+    api_fixture_init_pool(fixture, POOL_THREADS);
+}
+
+/** Two batches are in the pool at once, and each gets its own result. A third does not wait. */
+static void
+test_pool_runs_in_parallel(void)
+{
+    static const char *const settings[] = {"cleanup.policy=compact", NULL};
+    set_up(init_pool, settings);
+    crc_spy_set_hook(hold_validation);
+
+    CU_ASSERT(produce_noise(0, 1));
+    CU_ASSERT(produce_noise(1, -1)); /* a compacted topic rejects a record without a key */
+    int64_t deadline_ms = clock_mono_ms() + POOL_DEADLINE_MS;
+    while (atomic_load_explicit(&held_validations, memory_order_relaxed) < POOL_THREADS) {
+        MUST(clock_mono_ms() < deadline_ms);
+        sched_yield();
+    }
+
+    CU_ASSERT_FALSE(produce_noise(2, 1));
+    CU_ASSERT_EQUAL(await_produced(2)->base_offset, 0);
+
+    atomic_store_explicit(&may_validate, true, memory_order_relaxed);
+    CU_ASSERT_EQUAL(await_produced(0)->base_offset, 1);
+    CU_ASSERT_EQUAL(await_produced(1)->error_code, BUS_ERR_INVALID_RECORD);
+    crc_spy_set_hook(nullptr);
+    tear_down();
+}
+
+/** Such a batch stays on the event loop if there is no pool, or its entity has no slot there. */
+static void
+test_pool_is_optional(void)
+{
+    for (int has_pool = 0; has_pool <= 1; has_pool++) {
+        set_up(has_pool ? init_pool : api_fixture_init_threads, NULL);
+        if (has_pool)
+            f.clients[0].limits.limit[RESOURCE_VALIDATIONS] = 0;
+
+        CU_ASSERT_FALSE(produce_noise(0, 1));
+        CU_ASSERT_EQUAL(await_produced(0)->error_code, 0);
+        tear_down();
+    }
 }
 
 static void
@@ -552,6 +664,8 @@ static const struct unit_case cases[] = {
     {"validates an uncompressed batch there only for its many records",
         test_large_uncompressed_batch},
     {"encodes a large response there", test_large_response},
+    {"a pool validates ordinary compressed batches in parallel", test_pool_runs_in_parallel},
+    {"those never wait for a thread", test_pool_is_optional},
     {"Fetch reads in time slices", test_fetch_yields},
     {"OffsetFetch yields", test_offset_fetch_yields},
     {"ListGroups yields", test_list_groups_yields},
