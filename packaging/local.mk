@@ -15,6 +15,7 @@ PHONY += print-bundle-name
 EXTRA_DIST += \
 	packaging/find_compiler.sh \
 	packaging/quickstart/debian-13.asc \
+	packaging/quickstart/debian-13.sh \
 	packaging/quickstart/output.sh \
 	packaging/quickstart/packages.sh \
 	packaging/quickstart/packages.txt \
