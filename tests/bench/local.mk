@@ -37,12 +37,14 @@ EXTRA_DIST += \
 EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client tests/bench/compare/device
 # iceoryx has no file for pkg-config, and its headers are in a directory named after its version.
 tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -isystem /usr/include/iceoryx/v2*
-tests_bench_compare_client_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lnats -lsystemd -lzmq
+tests_bench_compare_client_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lnats -lrdkafka \
+	-lsystemd -lzmq
 tests_bench_compare_client_SOURCES = \
 	tests/bench/compare/client.c \
 	tests/bench/compare/dbus.c \
 	tests/bench/compare/file.c \
 	tests/bench/compare/iceoryx.c \
+	tests/bench/compare/kafka.c \
 	tests/bench/compare/nats.c \
 	tests/bench/compare/redis.c \
 	tests/bench/compare/shmbus.c \

@@ -18,7 +18,10 @@ PRODUCTION = "shmbus, production"
 VIA_BUSD, MEMORY_VIA_BUSD = "shmbus via busd", "shmbus via busd, memory"
 
 # The workloads whose producer follows a schedule, and whose consumers can fall behind.
-SCHEDULED = ("latency", "busy", "64k", "4m")
+SCHEDULED = ("latency", "delay", "busy", "64k", "4m")
+
+# The subjects that also have rows with the CPU time of the servers.
+WITH_SERVER_CPU = ("cluster", "kafka")
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,8 +42,10 @@ class Case:
     columns: tuple  # the first is shmbus with its default settings
     rate: str = ""  # the label of the row with the rate, if there is one
     times: str = ""  # the label of the row with the p50 and the p99, if there is one
-    caller_host: int = 0  # in a cluster, where the server is on host 0
+    sender_host: int = 0  # in a cluster, where host 0 leads the topic; also that of a caller
+    receiver_host: int = 0  # of a subscriber, a worker or a server
     value_bytes: int = 100
+    has_many_users: bool = False  # in production, each caller has its own user
 
     @property
     def name(self):
@@ -118,10 +123,23 @@ CALLS = (
     Column("D-Bus", "dbus", MEMORY),
 )
 PYTHON_CALLS = tuple(column for column in CALLS if column.system in ("shmbus", "zeromq", "redis"))
-CLUSTERS = (
+USERS_CALLS = tuple(column for column in CALLS if column.name not in ("shmbus", VIA_BUSD))
+NOT_REPLICATED = "shmbus, not replicated"
+CLUSTER_WRITES = (
+    Column("shmbus", "shmbus", FLUSHED),
+    Column("NATS", "nats", WRITTEN),
+    Column("NATS, with a flush", "nats", FLUSHED),
+)
+CLUSTER_CALLS = (
     Column("shmbus", "shmbus", MEMORY),
-    Column("shmbus, not replicated", "shmbus-unreplicated", MEMORY),
+    Column(NOT_REPLICATED, "shmbus-unreplicated", MEMORY),
     Column("NATS", "nats", MEMORY),
+)
+CLUSTER_PUBSUB = (Column(NOT_REPLICATED, "shmbus", MEMORY), Column("NATS", "nats", MEMORY))
+KAFKA = (
+    Column("plain", "kafka", FLUSHED),
+    Column("zstd", "kafka-zstd", FLUSHED),
+    Column("TLS", "kafka-tls", FLUSHED),
 )
 TABLES = (Column("shmbus", "shmbus", FLUSHED), *stores(WRITTEN)[-2:])
 PUBSUB = (*shmbus_columns(MEMORY)[:2], Column("ZeroMQ", "zeromq", MEMORY))
@@ -147,6 +165,10 @@ def at_each_size(subject, language, workload, number, columns, rate="", times=""
         )
         for size, value_bytes in SIZES.items()
     )
+
+
+def in_cluster(workload, number, columns, **fields):
+    return Case("cluster", "C", workload, number, columns, **fields)
 
 
 CASES = (
@@ -180,12 +202,27 @@ CASES = (
     Case("calls", "C", "call", 1, CALLS, rate="one caller", times="a call, one caller"),
     Case("calls", "C", "call", 16, CALLS, rate="16 callers", times="a call, 16 callers"),
     Case("calls", "C", "call", 64, CALLS, rate="64 callers", times="a call, 64 callers"),
+    Case(
+        "calls", "C", "call", 16, USERS_CALLS, "16 users", "a call, 16 users", has_many_users=True
+    ),
     Case("calls", "C", "paced", 1000, CALLS, times="a call each millisecond"),
     Case("calls", "Python", "call", 1, PYTHON_CALLS, "one caller", "a call, one caller"),
     Case("calls", "Python", "call", 16, PYTHON_CALLS, "16 callers", "a call, 16 callers"),
     Case("calls", "Python", "call", 64, PYTHON_CALLS, "64 callers", "a call, 64 callers"),
-    Case("cluster", "C", "call", 1, CLUSTERS, times="from the server's host"),
-    Case("cluster", "C", "call", 1, CLUSTERS, times="from another host", caller_host=1),
+    in_cluster("write", 1, CLUSTER_WRITES, times="a write from the leader's host"),
+    in_cluster("write", 1, CLUSTER_WRITES, times="a write from another host", sender_host=1),
+    in_cluster("write", 1000, CLUSTER_WRITES, rate="1,000 writes at a time"),
+    in_cluster("call", 1, CLUSTER_CALLS, times="a call from the server's host"),
+    in_cluster("call", 1, CLUSTER_CALLS, times="a call from another host", sender_host=1),
+    in_cluster("delay", 1000, CLUSTER_PUBSUB, times="publishing, delay", receiver_host=1),
+    in_cluster(
+        "flood", 10, CLUSTER_PUBSUB, rate="publishing 64 KiB", receiver_host=1, value_bytes=64 << 10
+    ),
+    in_cluster("work", 20_000, CLUSTER_WRITES[:2], rate="jobs on another host", receiver_host=1),
+    Case("kafka", "C", "write", 10_000, KAFKA, rate="producer, 100 B"),
+    Case("kafka", "C", "write", 10_000, KAFKA, rate="producer, 1 KiB", value_bytes=1024),
+    Case("kafka", "C", "read", 1_000_000, KAFKA, rate="consumer, 100 B"),
+    Case("kafka", "C", "read", 100_000, KAFKA, rate="consumer, 1 KiB", value_bytes=1024),
     Case("tables", "C", "get", 1000, TABLES, times="get"),
     Case("tables", "Python", "get", 1000, without_nats(TABLES), times="get"),
     Case("tables", "C", "open", 100_000, TABLES, times="opening 100,000 keys"),
@@ -204,7 +241,8 @@ SUBJECTS = {
     "writes": "Durable writes",
     "jobs": "Jobs",
     "calls": "Calls",
-    "cluster": "Calls in a cluster",
+    "cluster": "A cluster",
+    "kafka": "Kafka clients",
     "tables": "Tables",
     "commands": "Commands",
 }

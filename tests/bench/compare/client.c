@@ -9,20 +9,29 @@
  *     4m READERS      the same for frames of 4 MiB, 50 a second
  *     stream COUNT    the rate at a consumer, whose producer writes COUNT records at a time
  *     lossless COUNT  the rate at a subscriber for which its publisher waits; a gap is a failure
+ *     delay RATE      like latency, to a subscriber that gets only new records
+ *     flood COUNT     the rate at such a subscriber, counted in COUNTs; the sender never waits
  *     write COUNT     writing COUNT records, until they are acknowledged
- *     threads COUNT   writing one record of BENCH_BYTES, in each of COUNT threads of one process
+ *     threads COUNT   writing one record, in each of COUNT threads of one process
+ *     read COUNT      reading a backlog of COUNT records once, however long that takes
+ *     work COUNT      taking one job at a time from a backlog of COUNT
  *     call CALLERS    a request and its reply, with one server and CALLERS processes
  *     paced PAUSE     such calls from one process, which sleeps for PAUSE microseconds before each
  *     get KEYS        reading one value from a table of KEYS keys
  *     open KEYS       opening such a table, and reading one value
  *
- * In a cluster, ADDRESS is that of the server's broker, a comma, and that of the callers' broker.
- * If the environment has BENCH_UID, the processes that send or call change from root to that user
- * and group. BENCH_RECEIVER_UID does the same for those that receive or serve.
+ * In a cluster, ADDRESS is that of the broker of the processes that receive or serve, a comma, and
+ * that of the broker of those that send or call. The environment may have these variables:
+ *
+ *     BENCH_BYTES         the size of a value
+ *     BENCH_UID           the user and group to which the senders and callers change from root
+ *     BENCH_USERS         if set, each further caller has the next user
+ *     BENCH_RECEIVER_UID  the user and group of the other processes
+ *     BENCH_SERVER_PIDS   the processes whose CPU time is measured, separated by spaces
  *
  * The workload runs for SECONDS, after a warm-up of a quarter of that. The output is a JSON object
- * with "rate" (a second), and "p50" and "p99" (in microseconds), as far as they apply. The object
- * is empty if the system cannot keep up with RATE.
+ * with "rate" (a second), and "p50", "p99" and "server_cpu" for one record (in microseconds), as
+ * far as they apply. The object is empty if the system cannot keep up with RATE.
  *
  * The producer of `latency` follows a schedule, and a record's latency begins at the time when it
  * was due. If it began at the call, a send that blocks would hide its delay from all the records
@@ -52,6 +61,7 @@ enum {
     TICK_NS = 100 * 1000, /* the records that are due within one tick are sent together */
     CACHE_LINE_BYTES = 64,
     SAMPLES_MAX = 1000 * 1000, /* a run ends early when it has this many */
+    FILL_RECORDS = 5000,       /* a backlog is written in such steps */
 };
 
 /* The beginning of a value that is sent on a schedule. */
@@ -68,18 +78,22 @@ struct results {
     _Atomic int64_t start_ns; /* the end of the warm-up; INT64_MAX until all processes are ready */
     _Atomic int64_t end_ns;   /* the end of the last operation that was counted */
     _Atomic int64_t count;    /* operations after the warm-up; may exceed SAMPLES_MAX */
+    _Atomic int64_t partial;  /* thousandths of the operations that began during the warm-up */
     bool is_behind;
     int64_t samples_ns[SAMPLES_MAX];
 };
 
 static const struct system *tested;
-static const char *address, *caller_address;
+static const char *receiver_address, *sender_address;
 static int number;
 static int send_rate; /* a second, on a schedule */
 static size_t frame_bytes;
 static int64_t duration_ns;
 static struct results *results;
-static char value[VALUE_BYTES];
+static int64_t server_cpu_ns; /* after the warm-up */
+static int caller_count;      /* started so far */
+static char *value;
+size_t value_bytes = VALUE_BYTES;
 
 void
 require(bool is_ok, const char *reason)
@@ -102,6 +116,13 @@ now_ns(void)
     return (int64_t)now.tv_sec * SECOND_NS + now.tv_nsec;
 }
 
+static void
+sleep_until(int64_t due_ns)
+{
+    struct timespec due = {due_ns / SECOND_NS, due_ns % SECOND_NS};
+    clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL);
+}
+
 static int64_t
 load(const _Atomic int64_t *field)
 {
@@ -113,6 +134,12 @@ static void
 record_operation(int64_t began_ns)
 {
     int64_t ended_ns = now_ns(), start_ns = load(&results->start_ns);
+
+    /* A long operation does much of its work after the warm-up, and the rate must include that. */
+    if (began_ns < start_ns && ended_ns > start_ns) {
+        int64_t part = 1000 * (ended_ns - start_ns) / (ended_ns - began_ns);
+        atomic_fetch_add_explicit(&results->partial, part, memory_order_relaxed);
+    }
     if (began_ns < start_ns)
         return;
 
@@ -152,8 +179,7 @@ sleep_until_due(void)
         prctl(PR_SET_TIMERSLACK, 1UL);
 
     if (now_ns() < stamp.due_ns) {
-        struct timespec due = {stamp.due_ns / SECOND_NS, stamp.due_ns % SECOND_NS};
-        clock_nanosleep(CLOCK_MONOTONIC, TIMER_ABSTIME, &due, NULL);
+        sleep_until(stamp.due_ns);
         woke_ns = now_ns();
     }
 
@@ -200,6 +226,10 @@ time_record(const void *received)
     static int64_t sequence;
     struct stamp stamp;
     memcpy(&stamp, received, sizeof stamp);
+
+    /* In a cluster, a subscription takes a moment to reach the sender's broker. */
+    if (sequence == 0)
+        sequence = stamp.sequence;
 
     /* An overloaded system either drops records, or builds a backlog. */
     if (stamp.sequence != sequence++ || now_ns() - stamp.due_ns > SECOND_NS) {
@@ -254,6 +284,37 @@ receive_and_count(void)
 }
 
 static void
+send_untimed(void)
+{
+    tested->send(value);
+}
+
+/* A client fetches ahead, so the server's cost is known only for the whole backlog. */
+static void
+read_backlog(void)
+{
+    while (now_ns() < load(&results->start_ns))
+        sleep_until(now_ns() + TICK_NS);
+
+    while (load(&results->count) == 0)
+        receive_and_count();
+    _exit(0);
+}
+
+/* The run ends early if the backlog does. spawn() has taken the first job. */
+static void
+time_job(void)
+{
+    static int taken = 1;
+    int64_t began_ns = now_ns();
+    tested->work();
+    record_operation(began_ns);
+
+    if (++taken == number)
+        _exit(0);
+}
+
+static void
 send_numbered(void)
 {
     static struct stamp stamp;
@@ -287,11 +348,11 @@ time_write(void)
 }
 
 static void *
-time_writes_forever(void *large_value)
+time_writes_forever(void *)
 {
     for (;;) {
         int64_t began_ns = now_ns();
-        tested->write_from_thread(large_value, frame_bytes);
+        tested->write_from_thread(value, value_bytes);
         record_operation(began_ns);
     }
     return NULL;
@@ -300,13 +361,10 @@ time_writes_forever(void *large_value)
 static void
 time_writes_in_threads(void)
 {
-    char *large_value = calloc(1, frame_bytes);
-    require(large_value != NULL, "out of memory");
-
     pthread_t thread;
     for (int i = 1; i < number; i++)
-        require(pthread_create(&thread, NULL, time_writes_forever, large_value) == 0, "no thread");
-    time_writes_forever(large_value);
+        require(pthread_create(&thread, NULL, time_writes_forever, NULL) == 0, "no thread");
+    time_writes_forever(NULL);
 }
 
 static void
@@ -356,18 +414,45 @@ time_open(void)
 
 /* ---- the parent ---- */
 
+static bool
+is_receiver(enum role role)
+{
+    return role == ROLE_CONSUMER || role == ROLE_SUBSCRIBER || role == ROLE_READER ||
+           role == ROLE_WORKER || role == ROLE_SERVER;
+}
+
 /* The program does this itself, because the other user may have no access to the build. */
 static void
 change_user(enum role role)
 {
-    bool is_receiver = role == ROLE_CONSUMER || role == ROLE_SUBSCRIBER || role == ROLE_SERVER;
-    const char *text = getenv(is_receiver ? "BENCH_RECEIVER_UID" : "BENCH_UID");
+    const char *text = getenv(is_receiver(role) ? "BENCH_RECEIVER_UID" : "BENCH_UID");
     if (!text)
         return;
 
     uid_t id = (uid_t)strtol(text, NULL, 10);
+    if (role == ROLE_CALLER && getenv("BENCH_USERS"))
+        id += (uid_t)caller_count;
     require(
         setgroups(0, NULL) == 0 && setgid(id) == 0 && setuid(id) == 0, "cannot change the user");
+}
+
+/* Stores the records that a role expects to find. */
+static void
+fill(enum role role)
+{
+    if (role == ROLE_TABLE) {
+        tested->table_fill(value, number);
+        tested->table_open();
+    }
+
+    if (role == ROLE_READER || role == ROLE_WORKER) {
+        for (int left = number; left > 0; left -= FILL_RECORDS)
+            tested->write(value, left < FILL_RECORDS ? left : FILL_RECORDS);
+    }
+
+    /* A worker joins its group with its first job, which may take longer than the warm-up. */
+    if (role == ROLE_WORKER)
+        tested->work();
 }
 
 /* Starts a process that repeats `step`, and returns when it has connected. */
@@ -382,11 +467,8 @@ spawn(enum role role, void (*step)(void))
     if (child == 0) {
         change_user(role); /* first, because it resets the signal */
         prctl(PR_SET_PDEATHSIG, SIGKILL);
-        tested->open(role == ROLE_CALLER ? caller_address : address, role);
-        if (role == ROLE_TABLE) {
-            tested->table_fill(value, number);
-            tested->table_open();
-        }
+        tested->open(is_receiver(role) ? receiver_address : sender_address, role);
+        fill(role);
 
         /* Map the pages now, so that their faults are not part of the measurement. */
         if (role != ROLE_SERVER && role != ROLE_CALLER)
@@ -401,6 +483,23 @@ spawn(enum role role, void (*step)(void))
     close(ready[1]);
     require(read(ready[0], &byte, 1) == 1, "a process has failed to start");
     close(ready[0]);
+    caller_count += role == ROLE_CALLER;
+}
+
+/* Returns the CPU time that all threads of the servers have used so far. */
+static int64_t
+read_server_cpu_ns(void)
+{
+    int64_t total_ns = 0;
+    for (char *pids = getenv("BENCH_SERVER_PIDS"); pids && *pids;) {
+        clockid_t clock;
+        struct timespec used;
+        pid_t pid = (pid_t)strtol(pids, &pids, 10);
+        require(pid > 0 && clock_getcpuclockid(pid, &clock) == 0, "a server has ended");
+        require(clock_gettime(clock, &used) == 0, "cannot read the CPU time of a server");
+        total_ns += (int64_t)used.tv_sec * SECOND_NS + used.tv_nsec;
+    }
+    return total_ns;
 }
 
 /* Begins the warm-up, and waits for the `count` processes that record operations. */
@@ -408,9 +507,13 @@ static void
 measure(int count)
 {
     atomic_store_explicit(&results->start_ns, now_ns() + duration_ns / 4, memory_order_relaxed);
+    sleep_until(load(&results->start_ns));
+    int64_t before_ns = read_server_cpu_ns();
 
     for (int i = 0, status; i < count; i++)
         require(wait(&status) > 0 && status == 0, "a process has failed");
+    server_cpu_ns = read_server_cpu_ns() - before_ns;
+    require(results->is_behind || load(&results->count) > 0, "the run has ended in its warm-up");
 }
 
 static int
@@ -420,12 +523,23 @@ compare_i64(const void *left, const void *right)
     return (a > b) - (a < b);
 }
 
-/* Returns the rate, if each operation has handled `items` records, calls or keys. */
-static double
-rate(int items)
+/* Begins the output, if each operation has handled `items` records, calls or keys. */
+static void
+print_rate_and_cpu(int items)
 {
     int64_t elapsed_ns = load(&results->end_ns) - load(&results->start_ns);
-    return (double)load(&results->count) * items * SECOND_NS / (double)elapsed_ns;
+    double total = ((double)load(&results->count) + (double)load(&results->partial) / 1000) * items;
+
+    printf("{\"rate\": %.1f", total * SECOND_NS / (double)elapsed_ns);
+    if (server_cpu_ns > 0)
+        printf(", \"server_cpu\": %.4f", (double)server_cpu_ns / 1e3 / total);
+}
+
+static void
+print_rate(int items)
+{
+    print_rate_and_cpu(items);
+    puts("}");
 }
 
 static void
@@ -437,55 +551,82 @@ print_rate_and_times(int items)
     qsort(results->samples_ns, count, sizeof *results->samples_ns, compare_i64);
 
     int64_t p50_ns = results->samples_ns[count / 2], p99_ns = results->samples_ns[count * 99 / 100];
-    printf("{\"rate\": %.1f, \"p50\": %.3f, \"p99\": %.3f}\n", rate(items), (double)p50_ns / 1e3,
-        (double)p99_ns / 1e3);
+    print_rate_and_cpu(items);
+    printf(", \"p50\": %.3f, \"p99\": %.3f}\n", (double)p50_ns / 1e3, (double)p99_ns / 1e3);
 }
 
 static void
-measure_delay(int per_second, void (*send)(void), int consumers, void (*receive)(void))
+measure_delay(
+    int per_second, void (*send)(void), enum role role, int receivers, void (*receive)(void))
 {
     send_rate = per_second;
-    for (int i = 0; i < consumers; i++)
-        spawn(ROLE_CONSUMER, receive);
+    for (int i = 0; i < receivers; i++)
+        spawn(role, receive);
     spawn(ROLE_SENDER, send);
 
-    measure(consumers);
+    measure(receivers);
     if (results->is_behind)
         puts("{}");
     else
         print_rate_and_times(1);
 }
 
-static void
-run_workload(const char *name)
+/* Runs a workload in which records are sent and received. Returns false for any other. */
+static bool
+run_stream(const char *name)
 {
     if (strcmp(name, "latency") == 0 && tested->send) {
-        measure_delay(number, sleep_and_send, 1, receive_and_time);
+        measure_delay(number, sleep_and_send, ROLE_CONSUMER, 1, receive_and_time);
+    } else if (strcmp(name, "delay") == 0 && tested->send) {
+        measure_delay(number, sleep_and_send, ROLE_SUBSCRIBER, 1, receive_and_time);
     } else if (strcmp(name, "busy") == 0 && tested->send) {
-        measure_delay(number, spin_and_send, 1, receive_and_time);
+        measure_delay(number, spin_and_send, ROLE_CONSUMER, 1, receive_and_time);
     } else if (strcmp(name, "64k") == 0 && tested->send_frame) {
         frame_bytes = 64 << 10;
-        measure_delay(1000, sleep_and_send_frame, number, receive_and_time_frames);
+        measure_delay(1000, sleep_and_send_frame, ROLE_CONSUMER, number, receive_and_time_frames);
     } else if (strcmp(name, "4m") == 0 && tested->send_frame) {
         frame_bytes = 4 << 20;
-        measure_delay(50, sleep_and_send_frame, number, receive_and_time_frames);
+        measure_delay(50, sleep_and_send_frame, ROLE_CONSUMER, number, receive_and_time_frames);
     } else if (strcmp(name, "stream") == 0 && tested->receive && tested->write) {
         spawn(ROLE_CONSUMER, receive_and_count);
         spawn(ROLE_WRITER, write_untimed);
         measure(1);
-        printf("{\"rate\": %.1f}\n", rate(number));
+        print_rate(number);
+    } else if (strcmp(name, "flood") == 0 && tested->send) {
+        spawn(ROLE_SUBSCRIBER, receive_and_count);
+        spawn(ROLE_SENDER, send_untimed);
+        measure(1);
+        print_rate(number);
     } else if (strcmp(name, "lossless") == 0 && tested->can_wait) {
         spawn(ROLE_SUBSCRIBER, receive_numbered);
         spawn(ROLE_PUBLISHER, send_numbered);
         measure(1);
-        printf("{\"rate\": %.1f}\n", rate(number));
+        print_rate(number);
+    } else {
+        return false;
+    }
+    return true;
+}
+
+static void
+run_workload(const char *name)
+{
+    if (run_stream(name))
+        return;
+
+    if (strcmp(name, "read") == 0 && tested->receive && tested->write) {
+        spawn(ROLE_READER, read_backlog);
+        measure(1);
+        print_rate(number);
+    } else if (strcmp(name, "work") == 0 && tested->work) {
+        spawn(ROLE_WORKER, time_job);
+        measure(1);
+        print_rate(1);
     } else if (strcmp(name, "write") == 0 && tested->write) {
         spawn(ROLE_WRITER, time_write);
         measure(1);
         print_rate_and_times(number);
     } else if (strcmp(name, "threads") == 0 && tested->write_from_thread) {
-        const char *bytes = getenv("BENCH_BYTES");
-        frame_bytes = bytes ? strtoul(bytes, NULL, 10) : VALUE_BYTES;
         spawn(ROLE_WRITER, time_writes_in_threads);
         measure(1);
         print_rate_and_times(1);
@@ -518,7 +659,8 @@ main(int argc, char **argv)
 {
     static const char usage[] = "usage: client SYSTEM ADDRESS WORKLOAD NUMBER SECONDS";
     static const struct system *const systems[] = {&dbus_system, &file_system, &iceoryx_system,
-        &nats_system, &redis_system, &shmbus_system, &shmbus_unreplicated_system, &zeromq_system};
+        &kafka_system, &kafka_tls_system, &kafka_zstd_system, &nats_system, &redis_system,
+        &shmbus_system, &shmbus_unreplicated_system, &zeromq_system};
     require(argc == 6, usage);
 
     for (size_t i = 0; i < sizeof systems / sizeof systems[0]; i++) {
@@ -527,16 +669,22 @@ main(int argc, char **argv)
     }
 
     char *remaining = argv[2];
-    address = strsep(&remaining, ",");
-    caller_address = remaining ? remaining : address;
+    receiver_address = strsep(&remaining, ",");
+    sender_address = remaining ? remaining : receiver_address;
     number = (int)strtol(argv[4], NULL, 10);
     duration_ns = (int64_t)(strtod(argv[5], NULL) * SECOND_NS);
     if (!tested || number <= 0 || duration_ns <= 0)
         errx(2, "%s", usage);
 
+    const char *bytes = getenv("BENCH_BYTES");
+    if (bytes)
+        value_bytes = strtoul(bytes, NULL, 10);
+    require(value_bytes >= VALUE_BYTES, "BENCH_BYTES is too small");
+    value = calloc(1, value_bytes);
+
     results =
         mmap(NULL, sizeof *results, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
-    require(results != MAP_FAILED, "out of memory");
+    require(value && results != MAP_FAILED, "out of memory");
     atomic_init(&results->start_ns, INT64_MAX);
 
     run_workload(argv[3]);

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * NATS through libnats and TCP, since its server has no Unix socket: a JetStream stream in files
- * for records, core NATS with a queue group for calls, and a key-value store for a table.
+ * for records and jobs, core NATS for subscribers and, with a queue group, for calls, and a
+ * key-value store for a table.
  */
 #include "bench/compare/systems.h"
 
@@ -51,10 +52,16 @@ nats_disconnect(void)
     natsConnection_Destroy(connection);
 }
 
-/* Creating a stream again with the same settings is not an error. */
+/* In a cluster, run.py has created the stream, in order to find its leader. */
 static void
 create_stream(void)
 {
+    jsStreamInfo *info;
+    if (js_GetStreamInfo(&info, jetstream, NAME, nullptr, nullptr) == NATS_OK) {
+        jsStreamInfo_Destroy(info);
+        return;
+    }
+
     jsStreamConfig config;
     check(jsStreamConfig_Init(&config));
     config.Name = NAME;
@@ -102,6 +109,10 @@ nats_open(const char *url, enum role role)
         create_stream();
     if (role == ROLE_CONSUMER)
         subscribe_to_stream();
+    if (role == ROLE_SUBSCRIBER)
+        check(natsConnection_SubscribeSync(&subscription, connection, NAME));
+    if (role == ROLE_WORKER)
+        check(js_PullSubscribe(&subscription, jetstream, NAME, NAME, nullptr, nullptr, nullptr));
     if (role == ROLE_SERVER)
         check(natsConnection_QueueSubscribeSync(&subscription, connection, NAME, NAME));
     if (role == ROLE_CALLER)
@@ -113,7 +124,7 @@ nats_open(const char *url, enum role role)
 static void
 nats_send(const char *value)
 {
-    check(natsConnection_Publish(connection, NAME, value, VALUE_BYTES));
+    check(natsConnection_Publish(connection, NAME, value, (int)value_bytes));
 }
 
 /* The last record is a request, which also sends the buffer without its delay. */
@@ -121,8 +132,8 @@ static void
 nats_write(const char *value, int count)
 {
     for (int i = 1; i < count; i++)
-        check(js_PublishAsync(jetstream, NAME, value, VALUE_BYTES, NULL));
-    check(js_Publish(NULL, jetstream, NAME, value, VALUE_BYTES, NULL, NULL));
+        check(js_PublishAsync(jetstream, NAME, value, (int)value_bytes, NULL));
+    check(js_Publish(NULL, jetstream, NAME, value, (int)value_bytes, NULL, NULL));
     check(js_PublishAsyncComplete(jetstream, NULL));
 }
 
@@ -130,7 +141,14 @@ static void
 nats_receive(void (*on_value)(const void *value))
 {
     natsMsg *message;
-    check(natsSubscription_NextMsg(&message, subscription, TIMEOUT_MS));
+    natsStatus status;
+
+    /* This status only reports that a subscriber has dropped messages. */
+    do
+        status = natsSubscription_NextMsg(&message, subscription, TIMEOUT_MS);
+    while (status == NATS_SLOW_CONSUMER);
+    check(status);
+
     on_value(natsMsg_GetData(message));
     natsMsg_Destroy(message);
 }
@@ -151,6 +169,15 @@ nats_serve(void)
     check(natsConnection_Publish(
         connection, natsMsg_GetReply(request), natsMsg_GetData(request), VALUE_BYTES));
     natsMsg_Destroy(request);
+}
+
+static void
+nats_work(void)
+{
+    natsMsgList jobs = {};
+    check(natsSubscription_Fetch(&jobs, subscription, 1, TIMEOUT_MS, nullptr));
+    check(natsMsg_Ack(jobs.Msgs[0], nullptr));
+    natsMsgList_Destroy(&jobs);
 }
 
 static void
@@ -198,6 +225,7 @@ const struct system nats_system = {
     .receive = nats_receive,
     .call = nats_call,
     .serve = nats_serve,
+    .work = nats_work,
     .table_fill = nats_table_fill,
     .table_open = nats_table_open,
     .table_get = nats_table_get,

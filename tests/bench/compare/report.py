@@ -15,7 +15,7 @@ import textwrap
 
 import plots
 from cases import BASELINE, MEMORY_VIA_BUSD, PRODUCTION
-from cases import CASES, SCHEDULED, SUBJECTS
+from cases import CASES, SCHEDULED, SUBJECTS, WITH_SERVER_CPU
 
 DOCS = pathlib.Path(__file__).resolve().parents[3] / "docs"
 
@@ -93,6 +93,12 @@ def show_cpu(figures):
     return figures if isinstance(figures, str) else f"{number(figures['cpu'])}%"
 
 
+def show_server_cpu(figures):
+    if isinstance(figures, str):
+        return figures
+    return f"{number(figures['server_cpu'])} µs" if math.isfinite(figures["server_cpu"]) else ""
+
+
 def show_memory(figures):
     return figures if isinstance(figures, str) else f"{number(figures['memory'])} MiB"
 
@@ -108,15 +114,19 @@ METRICS = {
     show_rate: ("rate",),
     show_times: ("p50", "p99"),
     show_cpu: ("cpu",),
+    show_server_cpu: ("server_cpu",),
     show_memory: ("memory",),
     show_idle: ("wakeups", "idle_cpu"),
 }
-SPEEDS = show_rate, show_times, show_cpu  # the rows in which another system can be faster
+# The rows in which another system can be faster.
+SPEEDS = show_rate, show_times, show_cpu, show_server_cpu
 
 
 def labels_of(case):
     """Returns the label of each row of a case, and the function that shows its cells."""
     pairs = ((case.rate, show_rate), (case.times, show_times))
+    if case.subject in WITH_SERVER_CPU:
+        pairs += ((f"{case.rate or case.times}: CPU", show_server_cpu),)
     if case.workload == "device":
         pairs = (
             ("CPU of all processes", show_cpu),
@@ -156,9 +166,10 @@ def render_table(rows, subject):
     if not rows:
         return "Not measured."
 
-    # The row with the most systems determines their order.
+    # The row with the most systems determines their order, but shmbus comes first.
     widest_first = sorted((columns for _, columns in rows.values()), key=len, reverse=True)
     names = list(dict.fromkeys(name for columns in widest_first for name in columns))
+    names.sort(key=lambda name: not name.startswith("shmbus"))
 
     lines = [
         [label, *(show(columns.get(name, "")) + mark(show, columns, name) for name in names)]
@@ -227,7 +238,8 @@ def render_summary(data):
         conditions += (
             " In some cases, which it lists under `updates`, all systems were measured on "
             f"{update['date']} at commit {update['commit']}, with {update['cpus']} CPUs "
-            f"({update['processor']}) and {update['rounds']} runs."
+            f"({update['processor']}), NATS {update['versions']['NATS']} and "
+            f"{update['rounds']} runs."
         )
     return (
         "![Bars of the rates of each system; the tables have the figures](rates.svg)\n"

@@ -30,14 +30,14 @@ import commands
 import device
 import report
 import waiting
-from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SCHEDULED, SUBJECTS, WRITTEN
+from cases import CASES, FLUSHED, MAIN_CASES, MEMORY, SCHEDULED, SUBJECTS, WITH_SERVER_CPU, WRITTEN
 from cases import DEFINED, NO_DIRECT, TRUSTED
 from processes import Failure, failure_of, output, process_of
 
 ROUNDS, SECONDS, SMOKE_SECONDS = 3, 1, 0.1
 HOSTS = 3  # the brokers of a cluster, which all run on this machine
 NOBODY = 65534  # as root, the clients without direct access run as this user
-SENDER, RECEIVER = 62000, 62001  # the users of the two sides in production
+RECEIVER, SENDER = 62000, 62001  # the users of the two sides in production; more callers follow
 
 # The first use of a page is slow, so frames must fill their topic during the warm-up. A publisher
 # that waits needs no large topic, and has the default size.
@@ -51,7 +51,7 @@ class Unsupported(Exception):
 
 # ---- the servers, each of which yields the address for a client ----
 
-# The servers that are running, whose cost counts for the device.
+# The servers that are running, whose cost counts for the device and for WITH_SERVER_CPU.
 server_pids = set()
 
 
@@ -105,7 +105,9 @@ def definition_of(case, column):
     is_defined, is_large = column.rights == DEFINED, case.value_bytes > LARGE_BYTES
 
     if case.subject == "calls":
-        roles = f"servers = user:{RECEIVER}\ncallers = user:{SENDER}\n"
+        users = range(SENDER, SENDER + (case.number if case.has_many_users else 1))
+        callers = ", ".join(f"user:{user}" for user in users)
+        roles = f"servers = user:{RECEIVER}\ncallers = {callers}\n"
         return f"[service bench]\n{roles}" if is_defined else ""
     limit = "max.message.bytes = 8m\n" if is_large else ""
     if case.workload == "put":
@@ -123,14 +125,26 @@ def definition_of(case, column):
     return section
 
 
+def tls_settings(directory):
+    """Returns the options of busd for a new, self-signed certificate."""
+    pem = f"{directory}/server.pem"
+    key = "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", pem
+    output("openssl", "req", "-x509", *key, "-subj", "/CN=localhost", "-out", pem)
+    return ["--set", f"ssl.certificate.location={pem}"]
+
+
 @contextlib.contextmanager
 def running_busd(case, column, data, path):
     if column.rights == DEFINED and os.geteuid() != 0:
         raise Unsupported("needs root")
 
     busctl = ["busctl", "--socket", path]
-    listener = "%s:%d" % free_addresses(1)[0] if case.subject == "commands" else ""
-    busd = ["busd", "--data", data, "--socket", path, "--set", f"listeners={listener}"]
+    listener = "%s:%d" % free_addresses(1)[0] if case.subject in ("commands", "kafka") else ""
+    busd = ["busd", "--data", data, "--socket", path]
+    if column.system == "kafka-tls":
+        busd += ["--set", f"listeners=SSL://{listener}", *tls_settings(os.path.dirname(path))]
+    else:
+        busd += ["--set", f"listeners={listener}"]
     if column.storage == WRITTEN:
         busd += ["--set", "log.flush.on.ack=false"]
     if column.rights == NO_DIRECT:
@@ -156,7 +170,7 @@ def running_busd(case, column, data, path):
         elif column.rights == NO_DIRECT:
             # An ordinary user may not create topics. These are the ones that a server would create.
             output(*busctl, "topic", "create", "bench.replies", "bench", "--memory", "4m")
-        yield f"{path},{listener}" if listener else path
+        yield {"commands": f"{path},{listener}", "kafka": listener}.get(case.subject, path)
 
 
 @contextlib.contextmanager
@@ -171,18 +185,21 @@ def running_redis(case, column, data, path):
         yield path
 
 
-@contextlib.contextmanager
-def running_nats(case, column, data, path):
+def jetstream_settings(column, data):
     settings = f'store_dir: "{data}"'
     if column.storage == FLUSHED:
         version = version_of("nats-server", "--version")
         if [int(part) for part in version.split(".")] < [2, 10]:
             raise Unsupported("needs 2.10")
         settings += ", sync_interval: always"
+    return "jetstream { %s }\n" % settings
 
+
+@contextlib.contextmanager
+def running_nats(case, column, data, path):
     [address] = free_addresses(1)
     config = pathlib.Path(data, "nats.conf")
-    config.write_text('listen: "%s:%d"\njetstream { %s }\n' % (*address, settings))
+    config.write_text('listen: "%s:%d"\n' % address + jetstream_settings(column, data))
 
     with server(address, "nats-server", "--config", config):
         yield "nats://%s:%d" % address
@@ -216,6 +233,23 @@ def running_iceoryx(case, column, data, path):
                 remove_iceoryx_files()
 
 
+def addresses_of(case, addresses, leader):
+    """Returns the brokers of the two sides for client.c. A case counts hosts from the leader."""
+    hosts = case.receiver_host, case.sender_host
+    return ",".join(addresses[(leader + host) % HOSTS] for host in hosts)
+
+
+def create_topic(case, busctl):
+    """Creates the topic of a case in a cluster, and returns the host of its leader."""
+    if case.workload == "call":
+        return 0  # the server creates its service
+
+    as_publisher = ["--memory", "4m", "-r", 1] if case.workload in ("delay", "flood") else []
+    output(*busctl, "topic", "create", "bench", *as_publisher)
+    topic = json.loads(output(*busctl, "--json", "topic", "describe", "bench"))
+    return topic["partitions"][0]["leader"] - 1
+
+
 @contextlib.contextmanager
 def running_busd_cluster(case, column, data, path):
     paths, token = [f"{path}-{host}" for host in range(HOSTS)], pathlib.Path(data, "token")
@@ -244,7 +278,31 @@ def running_busd_cluster(case, column, data, path):
             raise Failure("the brokers have not formed a cluster") from None
 
         stack.callback(delete_memory_topics, busctl)
-        yield f"{paths[0]},{paths[case.caller_host]}"
+        yield addresses_of(case, paths, create_topic(case, busctl))
+
+
+def create_stream(case, address):
+    """Creates the replicated stream of a case, and returns the host of its leader. Debian 12 has no
+    Python client for NATS, so this sends the request of JetStream's API itself."""
+    retention = "workqueue" if case.workload == "work" else "limits"
+    body = json.dumps({"name": "bench", "num_replicas": HOSTS, "retention": retention})
+    request = 'CONNECT {"verbose": false}\r\nSUB reply 1\r\n'
+    request += f"PUB $JS.API.STREAM.CREATE.bench reply {len(body)}\r\n{body}\r\n"
+
+    # Until the servers have elected their leaders, the request gets an error or no response.
+    def name_of_leader():
+        with contextlib.suppress(TimeoutError, KeyError):
+            with socket.create_connection(address, 0.2) as nats, nats.makefile("rb") as lines:
+                nats.sendall(request.encode())
+                for line in lines:
+                    if line.startswith(b"MSG"):
+                        return json.loads(next(lines))["cluster"]["leader"]
+        return None
+
+    try:
+        return int(waiting.wait_until(name_of_leader).removeprefix("host"))
+    except TimeoutError:
+        raise Failure("the NATS servers have not created the stream") from None
 
 
 @contextlib.contextmanager
@@ -254,11 +312,17 @@ def running_nats_cluster(case, column, data, path):
     routes = urls[HOSTS:]
 
     with contextlib.ExitStack() as stack:
-        for address, route in zip(addresses, routes):
+        for host, (address, route) in enumerate(zip(addresses, routes)):
             nats = ["nats-server", "--addr", address[0], "--port", address[1]]
             nats += ["--cluster_name", "bench", "--cluster", route, "--routes", ",".join(routes)]
+            if column.storage != MEMORY:
+                config = pathlib.Path(data, f"{host}.conf")
+                config.write_text(jetstream_settings(column, f"{data}/{host}"))
+                nats += ["--config", config, "--server_name", f"host{host}"]
             stack.enter_context(server(address, *nats))
-        yield f"{urls[0]},{urls[case.caller_host]}"
+
+        leader = 0 if column.storage == MEMORY else create_stream(case, addresses[0])
+        yield addresses_of(case, urls, leader)
 
 
 CLUSTERS = {
@@ -270,6 +334,9 @@ SERVERS = {
     "dbus": lambda case, column, data, path: contextlib.nullcontext(path),  # see dbus.c
     "file": lambda case, column, data, path: contextlib.nullcontext(f"{data}/file"),
     "iceoryx": running_iceoryx,
+    "kafka": running_busd,
+    "kafka-tls": running_busd,
+    "kafka-zstd": running_busd,
     "kcat": running_busd,
     "lines": running_busd,
     "nats": running_nats,
@@ -323,7 +390,12 @@ def run_client(build, case, column, address, seconds):
     elif case.language != "C":
         client = [sys.executable, "-B", HERE / "client.py"]
 
-    environment = *users_of(column), "env", f"BENCH_BYTES={case.value_bytes}"
+    environment = [*users_of(column), "env", f"BENCH_BYTES={case.value_bytes}"]
+    if case.has_many_users:
+        environment.append("BENCH_USERS=1")
+    if case.subject in WITH_SERVER_CPU:
+        environment.append(f"BENCH_SERVER_PIDS={' '.join(map(str, server_pids))}")
+
     arguments = column.system, address, case.workload, number, seconds
     return json.loads(output(*environment, *client, *arguments))
 
@@ -405,6 +477,7 @@ def versions():
         "Node.js": ("node", "--version"),
         "hiredis": ("pkg-config", "--modversion", "hiredis"),
         "libnats": ("pkg-config", "--modversion", "libnats"),
+        "librdkafka": ("pkg-config", "--modversion", "rdkafka"),
         "pyzmq": python("zmq", "__version__"),
         "redis-py": python("redis", "__version__"),
     }
@@ -441,7 +514,7 @@ def conditions(build):
 
 
 def select_cases(only):
-    names = MAIN_CASES if "main" in only else ()
+    names = [*only, *(MAIN_CASES if "main" in only else ())]
     return [case for case in CASES if case.subject in only or case.name in names]
 
 
@@ -464,7 +537,14 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("build", type=pathlib.Path, help="the build directory")
     parser.add_argument("--smoke", action="store_true", help="only check that each case runs")
-    parser.add_argument("--only", nargs="+", choices=[*SUBJECTS, "main"], help="what to measure")
+    choices = [*SUBJECTS, "main", *(case.name for case in CASES)]
+    parser.add_argument(
+        "--only",
+        nargs="+",
+        choices=choices,
+        metavar="SUBJECT",
+        help=f"what to measure: {', '.join(SUBJECTS)}, main, or a case of performance.json",
+    )
     parser.add_argument("--rounds", type=int, default=ROUNDS, help="the runs for each figure")
     parser.add_argument("--update", action="store_true", help="publish the cases of --only")
     arguments = parser.parse_args()

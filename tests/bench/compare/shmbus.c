@@ -3,6 +3,7 @@
  */
 #include "bench/compare/systems.h"
 
+#include <bus/admin.h>
 #include <bus/bus.h>
 #include <bus/table.h>
 #include <stdlib.h>
@@ -27,7 +28,7 @@ check(int rc)
 static struct bus_message
 message_of(const void *value)
 {
-    return (struct bus_message){.value = value, .value_size = VALUE_BYTES};
+    return (struct bus_message){.value = value, .value_size = value_bytes};
 }
 
 static void
@@ -73,12 +74,27 @@ open_subscriber(void)
 }
 
 static void
+open_shared_consumer(void)
+{
+    check(bus_consumer_open(bus, config, &consumer));
+    check(bus_subscribe_shared(consumer, (const char *[]){NAME}, 1));
+}
+
+static void
 open_server(void)
 {
     set("group.id", NAME);
     check(bus_responder_open(bus, NAME, config, &responder));
-    check(bus_consumer_open(bus, config, &consumer));
-    check(bus_subscribe_shared(consumer, (const char *[]){NAME}, 1));
+    open_shared_consumer();
+}
+
+static void
+open_worker(void)
+{
+    check(bus_queue_ensure(bus, NAME, nullptr, nullptr));
+    open_producer();
+    set("group.id", NAME);
+    open_shared_consumer();
 }
 
 /* A server joins its group during its first poll, and requests are rejected until then. */
@@ -114,6 +130,13 @@ shmbus_open(const char *path, enum role role)
         break;
     case ROLE_SUBSCRIBER:
         open_subscriber();
+        break;
+    case ROLE_READER:
+        open_producer();
+        open_assigned_consumer();
+        break;
+    case ROLE_WORKER:
+        open_worker();
         break;
     case ROLE_CALLER:
         open_requester();
@@ -188,11 +211,25 @@ shmbus_call(const char *value)
 }
 
 static void
+poll_one(struct bus_record *record)
+{
+    while (check(bus_poll(consumer, record, 1, -1)) == 0)
+        continue;
+}
+
+static void
+shmbus_work(void)
+{
+    struct bus_record job;
+    poll_one(&job);
+    check(bus_ack(consumer, &job, BUS_ACCEPT));
+}
+
+static void
 shmbus_serve(void)
 {
     struct bus_record request;
-    while (check(bus_poll(consumer, &request, 1, -1)) == 0)
-        continue;
+    poll_one(&request);
 
     struct bus_message reply = {.value = request.value, .value_size = request.value_size};
     check(bus_reply(responder, &request, &reply));
@@ -252,6 +289,7 @@ const struct system shmbus_system = {
     .receive = shmbus_receive,
     .call = shmbus_call,
     .serve = shmbus_serve,
+    .work = shmbus_work,
     .table_fill = shmbus_table_fill,
     .table_open = shmbus_table_open,
     .table_get = shmbus_table_get,

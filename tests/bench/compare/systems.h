@@ -14,7 +14,7 @@
 #define NAME "bench"
 
 enum {
-    VALUE_BYTES = 100,
+    VALUE_BYTES = 100, /* the default of value_bytes */
     POLL_RECORDS = 500,
     TIMEOUT_MS = 30 * 1000,
     KEY_BYTES = 8, /* without the terminator */
@@ -25,7 +25,9 @@ enum role {
     ROLE_WRITER,     /* write() or write_from_thread() */
     ROLE_CONSUMER,   /* receive() */
     ROLE_PUBLISHER,  /* send(), which waits while the subscriber has no room */
-    ROLE_SUBSCRIBER, /* receive() from such a publisher */
+    ROLE_SUBSCRIBER, /* receive() only new records, from a publisher or a sender */
+    ROLE_READER,     /* write() a backlog, and then receive() it */
+    ROLE_WORKER,     /* write() a backlog, and then work() */
     ROLE_CALLER,     /* call() */
     ROLE_SERVER,     /* serve() */
     ROLE_TABLE,      /* table_*() */
@@ -34,7 +36,7 @@ enum role {
 /** A system, used as its manual recommends. A function is NULL if it is not measured. */
 struct system {
     const char *name;
-    bool can_wait; /* it has ROLE_PUBLISHER and ROLE_SUBSCRIBER */
+    bool can_wait; /* it has ROLE_PUBLISHER */
 
     /** Connects to `address`, and prepares the functions of `role`. */
     void (*open)(const char *address, enum role role);
@@ -60,6 +62,9 @@ struct system {
     /** Waits for one request, and replies with its value. */
     void (*serve)(void);
 
+    /** Takes one job from the queue, and acknowledges it. */
+    void (*work)(void);
+
     /** Creates a table that has `value` under the first `count` keys of format_key(). */
     void (*table_fill)(const char *value, int count);
 
@@ -74,6 +79,10 @@ struct system {
 
 extern const struct system dbus_system, file_system, iceoryx_system, nats_system, redis_system;
 extern const struct system shmbus_system, shmbus_unreplicated_system, zeromq_system;
+extern const struct system kafka_system, kafka_tls_system, kafka_zstd_system;
+
+/** The size of a value. Only shmbus, NATS and Kafka clients are measured with several sizes. */
+extern size_t value_bytes;
 
 /** Unless `is_ok`, prints `reason` and ends the process. */
 void require(bool is_ok, const char *reason);
