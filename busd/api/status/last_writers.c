@@ -6,6 +6,8 @@
 #include "api/request/request.h"
 #include "controller/controller.h"
 #include "metadata/image.h"
+#include "partition/log_cache.h"
+#include "partition/topic_stats.h"
 #include "runtime/clock_source.h"
 
 #include <stdlib.h>
@@ -50,8 +52,20 @@ append_string(char **at, const char *text)
     return copy;
 }
 
+int64_t
+last_writers_count_records(const struct api *api, const struct topic_image *topic)
+{
+    /* Reading the state of an open log adds its new records to the count. A closed one has none. */
+    struct partition_stats stats;
+    for (int32_t i = 0; i < topic->partition_count; i++)
+        if (log_cache_find(api->deps.cache, topic->id.b, i))
+            (void)log_cache_stats(api->deps.cache, topic, i, &stats);
+    return log_cache_appended(api->deps.cache, topic).records;
+}
+
 void
-last_writers_set(struct api *api, const struct uuid *topic_id, const struct client_info *client)
+last_writers_set(struct api *api, const struct uuid *topic_id, const struct client_info *client,
+    int64_t appended)
 {
     struct last_writer *previous = last_writers_find(api, topic_id);
     if (previous)
@@ -66,6 +80,7 @@ last_writers_set(struct api *api, const struct uuid *topic_id, const struct clie
     char *at = writer->strings;
     writer->topic_id = *topic_id;
     writer->closed_ms = clock_source_mono_ms(api->deps.clock);
+    writer->appended = appended;
     writer->client = *client;
     writer->client.user = append_string(&at, client->user);
     writer->client.client_id = append_string(&at, client->client_id);
