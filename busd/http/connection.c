@@ -133,7 +133,11 @@ respond(struct http_connection *c, int status)
 
     buf_printf(head, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n%s", status,
         reason_phrase((enum http_status)status), r->content_type, r->body.length, fixed_headers);
-    if (status == HTTP_UNAUTHORIZED)
+
+    /* After a challenge, a browser holds a script's request for its login dialog, which the
+     * script's timeout then closes. Without one, the page learns that its password is no longer
+     * valid. */
+    if (status == HTTP_UNAUTHORIZED && !(c->route->is_for_scripts && c->head.authorization))
         buf_printf(head, "WWW-Authenticate: Basic realm=\"shmbus\", charset=\"UTF-8\"\r\n");
     if (status == HTTP_METHOD_NOT_ALLOWED)
         buf_printf(head, "Allow: GET, HEAD\r\n");
