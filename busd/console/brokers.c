@@ -9,6 +9,7 @@
 #include "base/err.h"
 #include "base/math.h"
 #include "console/view.h"
+#include "controller/controller.h"
 #include "metadata/image.h"
 #include "storage/manager/reclaim.h"
 
@@ -54,6 +55,8 @@ view_cluster(struct view *view)
     const char *principal = authorize_principal(r->api, r->session);
     view_set(view, view->page, "broker", json_integer(image->local_node));
     view_set(view, view->page, "user", view_text(principal + strlen("User:")));
+    view_set(
+        view, view->page, "metadata_index", json_integer(r->api->deps.controller->applied_index));
 
     json_t *brokers = view_set(view, view->page, "brokers", json_array());
     if (may_describe_cluster(view))
@@ -98,6 +101,8 @@ view_broker(struct view *view)
 
     if (may_describe_cluster(view))
         describe_resources(view);
+    if (report.is_partial)
+        view_mark_hidden(view, view->page);
 
     json_t *problems = view_set(view, view->page, "problems", json_array());
     for (size_t i = 0; i < report.count; i++) {
@@ -126,6 +131,8 @@ describe_client(struct view *view, json_t *clients, struct client_list *list)
             client->connections, "connected_ms", (json_int_t)client->connected_ms));
     if (client->left_ms >= 0)
         view_set(view, entry, "left_ms", json_integer(client->left_ms));
+    if (client->is_one_of_several)
+        view_set(view, entry, "is_one_of_several", json_true());
 
     json_t *topics = view_set(view, entry, "topics", json_array());
     while (!view->is_full && clients_next_topic(list)) {
@@ -135,9 +142,10 @@ describe_client(struct view *view, json_t *clients, struct client_list *list)
         if ((rc = clients_describe_topic(list, &topic)) < 0)
             return rc;
         view_append(view, topics,
-            json_pack("{so sb sb si sI sI}", "name", view_text(topic.name), "writes",
+            json_pack("{so sb sb si sI sI sI}", "name", view_text(topic.name), "writes",
                 topic.is_writer, "direct", topic.is_direct, "partitions", topic.partitions, "lag",
-                (json_int_t)topic.lag, "held_bytes", (json_int_t)topic.held_bytes));
+                (json_int_t)topic.lag, "held_bytes", (json_int_t)topic.held_bytes, "lost",
+                (json_int_t)topic.lost));
     }
     return 0;
 }

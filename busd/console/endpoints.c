@@ -54,6 +54,11 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
         return rc;
     if ((rc = parse_i32(r, "value_start", 0, INT32_MAX, &query->value_start)) < 0)
         return rc;
+
+    /* Records have no items, so `item` can carry this. A broker of version 0.6.0 ignores it, and
+     * returns the replaced records too. */
+    if ((rc = parse_i32(r, "newest_of", 1, INT32_MAX, &query->item)) < 0)
+        return rc;
     if (query->offset >= 0 && query->timestamp >= 0)
         return err_set(BUS_ERR_INVALID_ARGUMENT, "give either offset or timestamp, not both");
     query->search = http_parameter(r, "search");

@@ -64,6 +64,12 @@ view_append(struct view *view, json_t *array, json_t *value)
     return is_added ? value : NULL;
 }
 
+void
+view_mark_hidden(struct view *view, json_t *object)
+{
+    view_set(view, object, "has_hidden", json_true());
+}
+
 json_t *
 view_integers(const int32_t *values, int32_t count)
 {

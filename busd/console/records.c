@@ -5,6 +5,7 @@
 #include "api/request/checks.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "base/hash.h"
 #include "base/math.h"
 #include "console/view.h"
 #include "metadata/image.h"
@@ -20,7 +21,7 @@
 
 enum {
     SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
-    SEARCH_SLICE_BYTES = 1 << 20,      /* instead, for a search */
+    SEARCH_SLICE_BYTES = 1 << 20,      /* instead, for a search or `newest_of` */
     DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
     VALUE_BYTES_MAX = 16 << 10,        /* longer values are truncated */
@@ -28,6 +29,15 @@ enum {
     KEY_BYTES_MAX = 1 << 10,           /* for keys and for both parts of a header */
     HEADERS_MAX = 64,
     SEARCH_BYTES_MAX = 256, /* of the text to search for */
+};
+
+constexpr size_t NEWEST_SLOTS = 8192;
+constexpr size_t NEWEST_PROBES_MAX = 16;
+
+/** The last record of a key, in a table with linear probing. */
+struct newest {
+    uint64_t hash; /* of the key; 0 if the slot is free */
+    int64_t offset;
 };
 
 struct records_job {
@@ -47,6 +57,11 @@ struct records_job {
     size_t decompressed_bytes; /* so far */
     char search[SEARCH_BYTES_MAX];
     size_t search_bytes; /* 0: every record matches */
+
+    /* If the query has `newest_of`. */
+    struct newest *newest; /* owned; NEWEST_SLOTS of them */
+    int64_t end_offset;    /* of the records to consider; otherwise INT64_MAX */
+    bool is_first_pass;    /* which only fills `newest` */
 
     /* The result. */
     int rc;
@@ -165,6 +180,39 @@ record_matches(const struct records_job *job, const struct record *record)
     return false;
 }
 
+/** Returns the slot of a record's key, or NULL. A key without a slot keeps all its records. */
+static struct newest *
+find_newest(struct records_job *job, const struct record *record)
+{
+    if (!job->newest || record->key_bytes < 0)
+        return nullptr;
+
+    uint64_t hash = hash_bytes(record->key, (size_t)record->key_bytes);
+    for (size_t i = 0; i < NEWEST_PROBES_MAX; i++) {
+        struct newest *slot = &job->newest[(hash + i) % NEWEST_SLOTS];
+        if (slot->hash == 0 || slot->hash == hash) {
+            slot->hash = hash;
+            return slot;
+        }
+    }
+    return nullptr;
+}
+
+[[nodiscard]] static int
+visit_record(
+    struct records_job *job, json_t *records, const struct record *record, const char *transaction)
+{
+    /* A record whose transaction has not committed replaces no other. */
+    struct newest *newest = find_newest(job, record);
+    if (job->is_first_pass && newest && !transaction)
+        newest->offset = record->offset;
+
+    bool is_replaced = newest && newest->offset > record->offset;
+    if (job->is_first_pass || is_replaced || !record_matches(job, record))
+        return 0;
+    return add_record(job, records, record, transaction);
+}
+
 static bool
 has_room(const struct records_job *job)
 {
@@ -184,13 +232,13 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
         &iter, batch, batch_bytes(header), header, &scratch, DECOMPRESSED_BYTES_MAX);
     while (rc >= 0 && has_room(job) && (rc = batch_iter_next(&iter, &record)) > 0)
         if (batch_has_data(header) && record.offset >= job->next_offset &&
-            record_matches(job, &record))
-            rc = add_record(job, records, &record, transaction_status(job, header));
+            record.offset < job->end_offset)
+            rc = visit_record(job, records, &record, transaction_status(job, header));
 
     /* The whole batch was read, so the next page starts after it, even if its last records did not
      * match. */
     if (rc == 0 && has_room(job))
-        job->next_offset = batch_next_offset(header);
+        job->next_offset = min_i64(batch_next_offset(header), job->end_offset);
 
     job->decompressed_bytes += scratch.length;
     buf_fini(&scratch);
@@ -199,27 +247,47 @@ add_batch(struct records_job *job, json_t *records, const uint8_t *batch,
 }
 
 static int
-add_batches(struct records_job *job, json_t *records)
+add_batches(struct records_job *job, json_t *records, const struct buf *batches)
 {
     struct batch_header header;
-    struct buf batches;
     int64_t first_offset = job->next_offset;
-    buf_init(&batches);
 
-    int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
-    for (size_t at = 0; rc == 0 && at < batches.length && has_room(job) &&
-                        job->decompressed_bytes < DECOMPRESSED_BYTES_MAX;
-         at += batch_bytes(&header)) {
-        if (batch_header_read(batches.data + at, batches.length - at, &header) == BATCH_OK)
-            rc = add_batch(job, records, batches.data + at, &header);
+    int rc = 0;
+    job->decompressed_bytes = 0;
+    for (size_t at = 0;
+        rc == 0 && at < batches->length && has_room(job) && job->next_offset < job->end_offset &&
+        job->decompressed_bytes < DECOMPRESSED_BYTES_MAX;
+        at += batch_bytes(&header)) {
+        if (batch_header_read(batches->data + at, batches->length - at, &header) == BATCH_OK)
+            rc = add_batch(job, records, batches->data + at, &header);
         else
             rc = err_set(BUS_ERR_CORRUPT_MESSAGE, "the batch at offset %lld is corrupt",
                 (long long)job->next_offset);
     }
-    buf_fini(&batches);
 
     /* The records before a bad batch are shown. The request for the next ones gets the error. */
     return job->next_offset > first_offset ? 0 : rc;
+}
+
+[[nodiscard]] static int
+add_slice(struct records_job *job, json_t *records)
+{
+    struct buf batches;
+    buf_init(&batches);
+    int rc = job->slice.bytes > 0 ? log_slice_copy(&job->slice, &batches) : 0;
+
+    if (rc == 0 && job->newest) {
+        int64_t first_offset = job->next_offset;
+        job->is_first_pass = true;
+        rc = add_batches(job, records, &batches);
+        job->is_first_pass = false;
+        job->next_offset = first_offset;
+    }
+
+    if (rc == 0)
+        rc = add_batches(job, records, &batches);
+    buf_fini(&batches);
+    return rc;
 }
 
 static void
@@ -236,7 +304,7 @@ run_job(struct async_job *base)
 
     int64_t offset = job->next_offset;
     json_t *records = json_array();
-    job->rc = add_batches(job, records);
+    job->rc = add_slice(job, records);
 
     json_t *page = json_pack("{sI sI sI sI sI sb so}", "start_offset",
         (json_int_t)job->bounds.start_offset, "end_offset", (json_int_t)job->bounds.visible_offset,
@@ -255,6 +323,7 @@ free_job(struct async_job *base)
     time_lookup_free(&job->lookup);
     log_slice_release(&job->slice);
     free(job->aborted.items);
+    free(job->newest);
     open_txns_clear(&job->open);
     buf_fini(&job->text);
     free(job);
@@ -304,6 +373,16 @@ seek(struct records_job *job, struct log *log, const struct peer_console_request
     return rc;
 }
 
+/** Limits the page to the newest record of each key, among the offsets that `newest_of` counts. */
+[[nodiscard]] static int
+omit_replaced(struct records_job *job, const struct peer_console_request *query)
+{
+    int64_t first_offset = query->offset >= 0 ? query->offset : job->next_offset;
+    job->end_offset = min_i64(first_offset, job->bounds.visible_offset) + query->item;
+    job->newest = calloc(NEWEST_SLOTS, sizeof *job->newest);
+    return job->newest ? 0 : err_no_memory();
+}
+
 static void
 add_open_txn(void *context, const struct open_txn *txn)
 {
@@ -317,7 +396,7 @@ static int
 read_slice(struct records_job *job, struct log *log)
 {
     struct log_read_options options = {.offset = job->next_offset,
-        .max_bytes = job->search_bytes > 0 ? SEARCH_SLICE_BYTES : SLICE_BYTES,
+        .max_bytes = job->search_bytes > 0 || job->newest ? SEARCH_SLICE_BYTES : SLICE_BYTES,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true,
         .skip_empty = true};
@@ -380,7 +459,8 @@ view_records(struct view *view)
         .value_start = query->value_start,
         .records_left = query->limit,
         .bytes_left = PAGE_BYTES,
-        .search_bytes = search_bytes};
+        .search_bytes = search_bytes,
+        .end_offset = INT64_MAX};
     if (search_bytes > 0)
         memcpy(job->search, query->search, search_bytes);
 
@@ -394,6 +474,8 @@ view_records(struct view *view)
     /* While the lookup of a timestamp is unfinished, there is no offset to read from. The job then
      * does the next step of that lookup instead. */
     rc = seek(job, log->log, query);
+    if (rc == 0 && query->item > 0)
+        rc = omit_replaced(job, query);
     if (rc == 0 && !job->lookup)
         rc = read_slice(job, log->log);
     if (rc < 0) {

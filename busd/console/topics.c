@@ -56,7 +56,10 @@ view_topics(struct view *view)
     json_t *topics = view_set(view, view->page, "topics", json_array());
     for (size_t i = 0; i < image->topic_count && !view->is_full; i++) {
         const struct topic_image *topic = image_topic_at(image, i);
-        if (request_may_describe(&view->request, topic) && view_next_entry(view))
+        bool is_visible = request_may_describe(&view->request, topic);
+        if (!is_visible && !topic_name_is_internal(topic->name))
+            view_mark_hidden(view, view->page);
+        if (is_visible && view_next_entry(view))
             describe_topic(view, topics, topic);
     }
     return 0;

@@ -90,6 +90,12 @@ json_t *view_set(struct view *view, json_t *object, const char *name, json_t *va
 /** Appends to an array, like view_set(). */
 json_t *view_append(struct view *view, json_t *array, json_t *value);
 
+/**
+ * Notes in a page or an entry that the client's rights hide a part of its lists, so that the
+ * console shows no count of them as complete. It does not say what is hidden, or how much.
+ */
+void view_mark_hidden(struct view *view, json_t *object);
+
 /** Returns an array of `count` integers, or NULL if out of memory. */
 json_t *view_integers(const int32_t *values, int32_t count);
 

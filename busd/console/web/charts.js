@@ -110,7 +110,8 @@ export function chart(title, all, format) {
     .sort((a, b) => compare(a.name, b.name));
 
   const update = (element) => draw(element, series, format);
-  const entry = ({ name, href }, i) => h("a.name", { href }, h(`i.swatch.series-${i}`), name);
+  const entry = ({ name, href }, i) =>
+    h("a.name", { key: name, href }, h(`i.swatch.series-${i}`), name);
   return [
     h("div.chart", { key: title, role: "img", "aria-label": title, update }),
     series[0]?.href &&

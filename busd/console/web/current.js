@@ -13,7 +13,8 @@ import { failures } from "./records.js";
 import { fill, isGap, isOpen, newScan, stop } from "./scan.js";
 
 const REQUEST_RECORDS = 500; // the most that busd allows
-const PASS_RECORDS = 20000; // after which the page shows what it has so far
+const PASS_REQUESTS = 40; // after which the page shows what it has so far
+const AGE_MS_MAX = 5000; // of a list that is shown without a warning; more than two polls
 const MEMORY_BYTES_MAX = 128 << 20; // for the entries of a topic; older keys are left out
 const RECORD_BYTES = 600; // an estimate of what a record takes besides its key and its value
 
@@ -30,7 +31,9 @@ addEventListener("hashchange", () => {
 
 const newTopicScan = ({ name, partitions }) => ({
   ...newScan(name, partitions.map((p) => p.partition), null, "", REQUEST_RECORDS),
-  count: PASS_RECORDS,
+  count: Infinity,
+  requestsMax: PASS_REQUESTS,
+  omitsReplaced: true,
 });
 
 /** Adds a gap for what was appended to a partition, if `log`, from the model, shows anything. */
@@ -52,9 +55,9 @@ function takeRecords(cursor) {
     if (!r.key || r.transaction === "aborted" || r.transaction === "open") continue;
 
     // busd truncates a long key, and then adds a checksum of the whole key.
-    const key = `${r.key.size} ${r.key.crc32c} ${r.key.base64}`;
-    if (!cursor.newest.has(key) || cursor.newest.get(key).offset < r.offset)
-      cursor.newest.set(key, r);
+    r.id = `${r.partition} ${r.key.size} ${r.key.crc32c} ${r.key.base64}`;
+    if (!cursor.newest.has(r.id) || cursor.newest.get(r.id).offset < r.offset)
+      cursor.newest.set(r.id, r);
   }
   cursor.parts = cursor.parts.filter(isGap);
 }
@@ -104,12 +107,7 @@ function publish(reader, readMs) {
   const isReading = hasWork(scan);
 
   // A list that was complete is more useful than the few keys after a new gap.
-  if (isReading && result && result.wasFinished) {
-    const notices = warning(`Catching up with ${topic.name}: this is its state at ` +
-      `${timeOfDay(result.readMs)}.`);
-    reader.result = { ...result, notices };
-    return;
-  }
+  if (isReading && result && result.wasFinished) return;
 
   const logOf = ({ partition }) => topic.partitions[partition].log;
   reader.result = {
@@ -117,7 +115,7 @@ function publish(reader, readMs) {
     readMs,
     wasFinished: !isReading,
     isPartial: isReading || scan.isCut || scan.cursors.some((cursor) => cursor.error),
-    notices: [
+    omissions: [
       failures(scan),
       isReading && warning(`Still reading ${topic.name}: what was written earlier is missing.`),
       scan.isCut && warning(`${topic.name} is too large for this page: what was not written ` +
@@ -153,17 +151,10 @@ function needsRestart({ topic: old, polledMs }, topic) {
     model.updatedMs - polledMs > PAUSE_MS_MAX;
 }
 
-/**
- * Returns the last result for a topic of the model, or null before the first. Follows the topic as
- * long as each draw calls this. The result has the `entries`, which are records, as of `readMs`;
- * `isPartial` if some are missing; and the `notices` that say why.
- */
-export function currentEntries(topic) {
-  if (!readers.has(topic.id)) readers.set(topic.id, { result: null });
-  const reader = readers.get(topic.id);
-
+/** Starts to read what the last poll has shown to be new. */
+function advance(reader, topic) {
   // A browser polls rarely for a hidden tab, which would read the whole topic each time.
-  if (reader.polledMs === model.updatedMs || (document.hidden && reader.scan)) return reader.result;
+  if (reader.polledMs === model.updatedMs || (document.hidden && reader.scan)) return;
 
   if (!reader.scan || needsRestart(reader, topic)) {
     if (reader.scan) stop(reader.scan);
@@ -171,5 +162,21 @@ export function currentEntries(topic) {
   }
   Object.assign(reader, { topic, polledMs: model.updatedMs });
   if (!reader.reading) reader.reading = read(reader).finally(() => (reader.reading = null));
-  return reader.result;
+}
+
+/**
+ * Returns the last result for a topic of the model, or null before the first. Follows the topic as
+ * long as each draw calls this. The result has the `entries`, which are records, as of `readMs`;
+ * `isPartial` if some are missing; and the `notices` that say why, or that the result is old.
+ */
+export function currentEntries(topic) {
+  if (!readers.has(topic.id)) readers.set(topic.id, { result: null });
+  advance(readers.get(topic.id), topic);
+
+  const { result } = readers.get(topic.id);
+  if (!result) return null;
+
+  const age = model.updatedMs - result.readMs > AGE_MS_MAX &&
+    warning(`Catching up with ${topic.name}: this is its state at ${timeOfDay(result.readMs)}.`);
+  return Object.assign(result, { notices: [age, result.omissions] });
 }

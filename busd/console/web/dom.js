@@ -8,8 +8,8 @@ import { choices, keptMap } from "./kept.js";
 
 /**
  * Describes an element: h("a.button", {href}, "text"). The properties are optional. They are
- * attributes, event handlers (onclick), `key`, a change of which replaces the element, or `update`,
- * a function that is called with the element and manages its children.
+ * attributes, event handlers (onclick), `key`, which identifies the element among its siblings, or
+ * `update`, a function that is called with the element and manages its children.
  */
 export function h(selector, ...rest) {
   const [tag, ...classes] = selector.split(".");
@@ -39,21 +39,33 @@ function updateElement(element, { properties, children }) {
   else render(element, children);
 }
 
+const identities = new WeakMap();
+
 /** Makes the children of `parent` match a nested list of descriptions. null and false are empty. */
-export function render(parent, children) {
-  let node = parent.firstChild;
-  for (const child of children.flat(Infinity)) {
-    // Children are matched by position. An empty one gets an empty text node, so that the following
-    // elements keep their places when it appears.
-    const matches = child?.tag
-      ? node?.localName === child.tag && lastProperties.get(node).key === child.properties.key
-      : node?.nodeType === Node.TEXT_NODE;
-    if (!matches) {
-      const created = child?.tag ? document.createElement(child.tag) : new Text();
-      if (node) node.replaceWith(created);
-      else parent.append(created);
-      node = created;
-    }
+export function render(parent, nested) {
+  const children = nested.flat(Infinity);
+  const unused = new Set(parent.childNodes);
+  const old = new Map([...unused].map((node) => [identities.get(node), node]));
+
+  // A child without a key is matched by its position among those. An empty one gets an empty text
+  // node, so that the following elements keep their places when it appears.
+  let position = 0;
+  const nodes = children.map((child) => {
+    const key = child?.properties?.key;
+    const identity = `${child?.tag} ${key == null ? position++ : `key ${key}`}`;
+    if (unused.delete(old.get(identity))) return old.get(identity);
+
+    const created = child?.tag ? document.createElement(child.tag) : new Text();
+    identities.set(created, identity);
+    return created;
+  });
+  unused.forEach((node) => node.remove());
+
+  let next = parent.firstChild;
+  children.forEach((child, i) => {
+    const node = nodes[i];
+    if (node === next) next = next.nextSibling;
+    else parent.insertBefore(node, next);
 
     if (child?.tag) {
       updateElement(node, child);
@@ -61,15 +73,7 @@ export function render(parent, children) {
       const text = child == null || child === false ? "" : visible(String(child));
       if (node.data !== text) node.data = text;
     }
-    node = node.nextSibling;
-  }
-
-  // Remove the nodes that the description no longer has.
-  while (node) {
-    const next = node.nextSibling;
-    node.remove();
-    node = next;
-  }
+  });
 }
 
 /** Asks main.js to draw the page again. */
@@ -90,7 +94,7 @@ export function address(page, parameters) {
   return `#/${page}${parameters ? "?" + new URLSearchParams(parameters) : ""}`;
 }
 
-export const link = (page, name) => h("a.name", { href: address(page, { name }) }, name);
+export const link = (page, name) => h("a.name", { key: name, href: address(page, { name }) }, name);
 export const badge = (text, kind = "") => h("span.badge", { class: kind }, text);
 export const muted = (...text) => h("span.muted", ...text);
 export const empty = (text) => h("p.empty", text);
@@ -107,19 +111,27 @@ export function tile(label, value, note, kind = "") {
 const ROWS_STEP = 100;
 const tableStates = keptMap("tables");
 
+/** Sorts rows by a column. Those that look equal there keep their order. */
+function sortRows(rows, { order, look = order }, sign) {
+  return rows
+    .map((row) => ({ row, order: order(row), look: look(row) }))
+    .sort((a, b) => (a.look === b.look ? 0 : sign * compare(a.order, b.order)))
+    .map(({ row }) => row);
+}
+
 /**
- * Describes a sortable table. A column has a `title`, a function `cell`, and optionally a function
- * `order` for sorting, `isNumber`, and `isMinor`, which hides it on a narrow screen. A column that
- * is false is left out.
+ * Describes a sortable table, in which `key` identifies a row. A column has a `title`, a function
+ * `cell`, and optionally `isNumber`, `isMinor`, which hides it on a narrow screen, and a function
+ * `order` for sorting. If the cell rounds that, the function `look` returns its text. A column that
+ * is false is left out. If `rows` is a List that lacks some, the table says so.
  */
-export function table(id, allColumns, rows, emptyText) {
+export function table(id, allColumns, rows, key, emptyText) {
   if (rows.length === 0) return empty(emptyText);
 
   const columns = allColumns.filter(Boolean);
   if (!tableStates.has(id)) tableStates.set(id, { column: -1, sign: 1, limit: ROWS_STEP });
   const state = tableStates.get(id);
-  const order = columns[state.column]?.order;
-  if (order) rows = [...rows].sort((a, b) => state.sign * compare(order(a), order(b)));
+  if (columns[state.column]?.order) rows = sortRows(rows, columns[state.column], state.sign);
 
   const classOf = (column) => `${column.isNumber ? "number" : ""} ${column.isMinor ? "minor" : ""}`;
   const heading = (column, i) => {
@@ -135,7 +147,8 @@ export function table(id, allColumns, rows, emptyText) {
     return h("th", { class: classOf(column), "aria-sort": sort }, title);
   };
 
-  const line = (row) => h("tr", columns.map((c) => h("td", { class: classOf(c) }, c.cell(row))));
+  const line = (row) =>
+    h("tr", { key: key(row) }, columns.map((c) => h("td", { class: classOf(c) }, c.cell(row))));
   const showMore = () => {
     state.limit *= 4;
     redraw();
@@ -147,10 +160,14 @@ export function table(id, allColumns, rows, emptyText) {
     rows.length > state.limit &&
       h("footer", muted(`${count(state.limit)} of ${count(rows.length)} rows `),
         h("button.button", { onclick: showMore }, "Show more")),
+    rows.lacks && h("footer", muted(`These are only those ${rows.lacks}.`)),
   ];
 }
 
 const filters = keptMap("filters");
+
+/** Returns an event handler that sets the text of the filter with this id. */
+export const setFilter = (id, text) => () => filters.set(id, text);
 
 /**
  * Returns a search `field`, whether it `isFiltered`, and as `matches` the rows whose `text`

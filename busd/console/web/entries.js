@@ -6,14 +6,14 @@ import { address, badge, card, compare, empty, filterRows, h, link } from "./dom
 import { muted, redraw, table } from "./dom.js";
 import { bytes, count, dateTime, plural, timeOfDay } from "./format.js";
 import { model } from "./model.js";
-import { preview } from "./records.js";
+import { fieldText, preview } from "./records.js";
 import { isTruncated, readValue } from "./values.js";
 
 const FILTER_BYTES_MAX = 64 << 20; // of the large values that are read for the filter
 
-/** Returns the text of an entry that the filter searches. */
+/** Returns what the filter searches: an entry's bytes, and its cells, which may be hexadecimal. */
 function filterText(e) {
-  e.filterText ??= `${preview(e.key, Infinity)} ${preview(e.value, Infinity)}`;
+  e.filterText ??= [e.keyText, e.valueText, fieldText(e.key), fieldText(e.value)].join("\n");
   return e.filterText;
 }
 
@@ -46,6 +46,7 @@ function completeValues(topic, rows) {
 function entryColumns(topic) {
   const href = ({ partition, offset }) =>
     address("records", { topic: topic.name, partition, offset });
+  const size = (e) => bytes(e.value.size);
   const value = (e) => [
     e.value.size > 0 ? h("code.name", e.valueText) : muted("empty"),
     e.transaction && [" ", badge("may be aborted", "warn")],
@@ -57,7 +58,7 @@ function entryColumns(topic) {
     { title: "Value", cell: value },
     topic.partitions.length > 1 &&
       { title: "Partition", order: (e) => e.partition, cell: (e) => e.partition, isMinor: true },
-    { title: "Size", order: (e) => e.value.size, cell: (e) => bytes(e.value.size),
+    { title: "Size", order: (e) => e.value.size, look: size, cell: size,
       isNumber: true, isMinor: true },
     { title: "Written", order: (e) => e.timestamp, cell: (e) => muted(dateTime(e.timestamp)),
       isNumber: true, isMinor: true },
@@ -84,7 +85,7 @@ function entriesCard(topic, result) {
     h("div.toolbar", muted(`${isPartial ? "At least " : ""}${amount} at ${timeOfDay(readMs)}.`)),
     h("div.omissions", notices, unsearched > 0 && h("div.notice.warn",
       `The filter has seen only the start of ${plural(unsearched, "large value")}.`)),
-    table("entries", entryColumns(topic), matches, emptyText));
+    table("entries", entryColumns(topic), matches, (e) => e.id, emptyText));
 }
 
 export function entriesPage(parameters) {

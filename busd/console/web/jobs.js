@@ -9,7 +9,7 @@ import { currentEntries } from "./current.js";
 import { address, badge, card, choose, empty, h, muted, redraw, table } from "./dom.js";
 import { UNKNOWN, count, dateTime, duration } from "./format.js";
 import { choices } from "./kept.js";
-import { FORBIDDEN, LATER_SUFFIX, get, model } from "./model.js";
+import { LATER_SUFFIX, get, isDenied, model } from "./model.js";
 import { failures, fieldText, letterHeader, preview } from "./records.js";
 import { fill, mayRecover, merge, newScan } from "./scan.js";
 
@@ -66,14 +66,13 @@ async function addValues(list, jobs) {
 }
 
 async function readDelivered(list, queue) {
-  // busd logs a denied request, so do not repeat it while the page stays open.
-  if (list.isDenied) return;
+  if (isDenied(list.error)) return;
 
   let page;
   try {
     page = await get("jobs", { name: queue.name, broker: queue.coordinator });
   } catch (error) {
-    list.isDenied = error.cause === FORBIDDEN;
+    list.error = error;
     const text = `Cannot list the running and failed jobs: ${error.message}.`;
     list.delivered = { jobs: [], isPartial: true, notices: h("div.notice.bad.name", text) };
     return;
@@ -86,12 +85,13 @@ async function readDelivered(list, queue) {
   }));
   await addValues(list, jobs);
 
+  const hasHidden = page.is_denied || queue.lacks;
   const notices = [
-    page.is_denied && h("div.notice.bad", "The jobs in topics that you may not read are hidden."),
+    hasHidden && h("div.notice.bad", "The jobs in topics that you may not read are hidden."),
     page.is_partial && h("div.notice.warn",
       "The leader of a partition has not responded, so running jobs and errors may be missing."),
   ];
-  list.delivered = { jobs, notices, isPartial: page.is_denied || page.is_partial };
+  list.delivered = { jobs, notices, isPartial: hasHidden || page.is_partial };
 }
 
 // ---- dead and scheduled jobs -------------------------------------------------------------------
@@ -99,7 +99,7 @@ async function readDelivered(list, queue) {
 async function readLetters(list, queue) {
   const topic = model.topics.get(queue.dead_letter_topic);
   const bounds = topic?.partitions.map(({ log }) => [log?.start_offset, log?.end_offset]);
-  const version = `${topic?.id} ${bounds}`;
+  const version = `${topic?.id} ${bounds} ${model.cluster.metadata_index}`;
   if (list.letters?.version === version) return;
 
   const partitions = topic?.partitions.map((p) => p.partition) ?? [];
@@ -123,19 +123,21 @@ async function readLetters(list, queue) {
   const isCut = letters.length < records.length && records.length === JOBS_MAX ||
     gaps.some(({ cursor }) => !cursor.error);
 
+  const isHidden = "dead_letter_topic" in queue && !topic;
   list.letters = {
     version: mayRecover(scan) ? null : version,
     jobs: letters.map(describe),
-    isPartial: isCut || scan.cursors.some((cursor) => cursor.error),
+    isPartial: isCut || isHidden || scan.cursors.some((cursor) => cursor.error),
     notices: [failures(scan), isCut && h("div.notice.warn.name",
-      `Only the newest records of ${topic.name} were read, so dead jobs may be missing.`)],
+      `Only the newest records of ${topic.name} were read, so dead jobs may be missing.`),
+    isHidden && h("div.notice.bad", "The dead-letter topic is hidden from you.")],
   };
 }
 
 /** Returns the earliest jobs that are scheduled for a topic. A key is UNIX_MILLISECONDS/NAME. */
 function scheduled(queue, name) {
   const topic = model.topics.get(name + LATER_SUFFIX);
-  if (!topic) return { jobs: [] };
+  if (!topic) return { jobs: [], isPartial: queue.scheduled.value > 0 };
 
   const result = currentEntries(topic);
   if (!result) return null;
@@ -228,7 +230,7 @@ export function jobsCard(queue) {
 
   return card("Jobs", stateButtons(),
     h("div.omissions", sources.map((source) => source.notices)),
-    table("jobs", COLUMNS, lists.flat(), emptyText),
+    table("jobs", COLUMNS, lists.flat(), (job) => job.id, emptyText),
     omitsNew && h("footer", muted("A waiting job is listed only if it has failed before.")),
     lists.some((jobs) => jobs.length === JOBS_MAX) && h("footer", muted(
       `Up to ${JOBS_MAX} jobs of each state are listed: the next scheduled, the newest dead.`)));

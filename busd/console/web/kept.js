@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Keeps the user's place: the choices across a reload, the scroll position across Back, and the
-// focus across a redraw.
+// focus and the link under the pointer across a redraw.
 
 const STORAGE_KEY = "shmbus";
 
@@ -57,8 +57,9 @@ addEventListener("pagehide", () => {
 
 // ---- drawing -----------------------------------------------------------------------------------
 
-/** Moves the focus from a control that was replaced to the new one with its name. */
+/** Returns the focus to an element that was moved, or to the control that has taken its name. */
 function restoreFocus(old) {
+  if (old.isConnected && old !== document.activeElement) old.focus({ preventScroll: true });
   if (old.isConnected || !old.name) return;
 
   const [control] = document.getElementsByName(old.name);
@@ -67,17 +68,38 @@ function restoreFocus(old) {
   if (old.type === "search") control.setSelectionRange(old.selectionStart, old.selectionEnd);
 }
 
-/** Calls `draw`, which updates the document, and keeps the focus and the scroll position. */
+let pointed = null; // the link or button in a row at which the user is pointing
+
+addEventListener("pointermove", ({ target }) => {
+  pointed = target.closest?.(":is(td, .record) :is(a, button)");
+});
+for (const type of ["wheel", "keydown"])
+  addEventListener(type, () => (pointed = null), { passive: true });
+
+/** Shifts the page so that `pointed` is at `top` again. A margin does what scrolling cannot. */
+function restorePointed(top) {
+  document.body.style.marginTop = "";
+  if (!pointed?.isConnected) return;
+
+  const shift = () => pointed.getBoundingClientRect().top - top;
+  scrollBy(0, shift());
+  document.body.style.marginTop = `${-shift()}px`;
+}
+
+/** Calls `draw`, which updates the document, and keeps the user's place. */
 export function keepPlace(draw) {
   if (shownVisit !== visit()) {
     saveScroll();
     shownVisit = visit();
     isRestoring = true;
+    pointed = null;
   }
 
   const focused = document.activeElement;
+  const top = pointed?.getBoundingClientRect().top;
   draw();
   restoreFocus(focused);
+  restorePointed(top);
 
   if (isRestoring) {
     scrollTo(0, shownVisit.scrollY);

@@ -28,7 +28,7 @@ const PAGES = new Map([
   ["records", ["Records", recordsPage]],
 ]);
 const TABS = ["", "topics", "groups", "queues", "transactions", "clients", "records"];
-const PAGES_WITH_OWN_DATA = ["topic", "group", "queue", "transactions", "clients"];
+const PAGES_WITH_OWN_DATA = ["", "topic", "group", "queue", "transactions", "clients"];
 
 function route() {
   const [, name, query] = location.hash.match(/^#\/(\w*)\??(.*)/) ?? [];
@@ -62,6 +62,11 @@ function problems() {
 }
 
 function notices() {
+  if (model.needsLogin) {
+    const login = h("button.button", { name: "login", onclick: () => location.reload() }, "Log in");
+    return notice("bad", `Your login is no longer valid: ${model.error}.`, login);
+  }
+
   if (model.error) {
     const since = model.cluster && `This page shows the state at ${timeOfDay(model.updatedMs)}. `;
     return notice("bad", `No connection: ${model.error}.`, [since, "Trying again…"]);
@@ -112,7 +117,9 @@ async function refresh() {
   clearTimeout(timer);
   timer = null;
   await poll(route().name, route().parameters);
-  timer = setTimeout(refresh, POLL_MS);
+
+  // Each further request would count as a failed login, which delays those of other users.
+  if (!model.needsLogin) timer = setTimeout(refresh, POLL_MS);
   draw();
 }
 

@@ -1,29 +1,51 @@
 // SPDX-License-Identifier: Apache-2.0
 // Polls the JSON endpoints, and combines what the brokers report into one picture of the cluster.
 // Offsets come from the leaders and groups from their coordinators, so a broker that does not
-// answer leaves some values unknown. A sum that lacks some of its terms is marked as partial.
+// answer leaves some values unknown, and so does a right that the user lacks. A List passes that on
+// to the lists and sums that are made from it.
 
 import { compare } from "./dom.js";
 
 export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
-export const FORBIDDEN = 403;
+const UNAUTHORIZED = 401;
+const FORBIDDEN = 403;
 const NOT_FOUND = 404;
-const PAGES_WITH_CLIENTS = ["clients", "topic"];
+const PAGES_WITH_CLIENTS = ["", "clients", "topic"];
 
 // The cause of an error if the connection to the page's own broker has failed. That fails the whole
 // poll, because its partial results would replace the last complete state.
 const DISCONNECTED = "disconnected";
+
+// Why a List may lack elements, as words that qualify those that it has.
+export const HIDDEN = "that you may see";
+export const MISSING = "that are known";
+
+/** An array that may be incomplete. `lacks` is then HIDDEN or MISSING. */
+class List extends Array {
+  filter(test) {
+    return Object.assign(super.filter(test), { lacks: this.lacks });
+  }
+
+  map(change) {
+    return Object.assign(super.map(change), { lacks: this.lacks });
+  }
+}
+
+export const listOf = (elements, lacks) => Object.assign(List.from(elements), { lacks });
 
 export const model = {
   cluster: null, // until the first poll has succeeded
   brokers: [],
   topics: new Map(), // by name
   groups: new Map(),
+  topicList: null, // the same, as Lists
+  groupList: null,
   total: null, // the rates of all topics that are not internal
   settings: null, // of the topic or group that is shown: {kind, name}, and `rows` or `error`
   updatedMs: 0,
   error: null, // why the last poll failed; the other members are then out of date
+  needsLogin: false, // that error is a rejected login
 };
 
 /** The age of the newest record if there were records, but all are deleted. It sorts as oldest. */
@@ -34,6 +56,14 @@ export const LATER_SUFFIX = ".later";
 /** Returns true for a topic that holds the state of busd, or the scheduled jobs of a topic. */
 export const isInternal = (topic) => topic.internal || topic.name.endsWith(LATER_SUFFIX);
 
+export const userTopics = () => model.topicList.filter((topic) => !isInternal(topic));
+
+/** Returns the text for a List that is empty, which proves nothing if it lacks elements. */
+export function noneOf(what, { lacks }) {
+  if (lacks === MISSING) return `The ${what} are unknown, because data is missing.`;
+  return `There are no ${what}${lacks ? ` ${lacks}` : ""}.`;
+}
+
 /** Returns true if the bus has several brokers. Otherwise the pages omit brokers and replicas. */
 export const isCluster = () => model.brokers.length > 1;
 
@@ -42,6 +72,7 @@ export async function get(view, parameters = {}) {
   const url = new URL(`api/${view}`, location.origin + location.pathname);
   url.search = new URLSearchParams(parameters);
 
+  const index = model.cluster?.metadata_index;
   let response, text;
   try {
     response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
@@ -52,9 +83,17 @@ export async function get(view, parameters = {}) {
     throw new Error("busd does not respond", { cause });
   }
 
-  if (!response.ok) throw new Error(text.trim() || response.statusText, { cause: response.status });
-  return JSON.parse(text);
+  if (response.ok) return JSON.parse(text);
+  const error = new Error(text.trim() || response.statusText, { cause: response.status });
+  throw Object.assign(error, { index });
 }
+
+/**
+ * Returns true if get() has thrown `error` for lack of a right, and no right has changed since.
+ * busd logs a denied request, so it is not repeated until then.
+ */
+export const isDenied = (error) =>
+  error?.cause === FORBIDDEN && error.index === model.cluster?.metadata_index;
 
 async function getPages(view, parameters) {
   const pages = [];
@@ -65,15 +104,17 @@ async function getPages(view, parameters) {
   return pages;
 }
 
-/** Returns the entries of all pages, in order. Joins the `lists` of those that span pages. */
+/** Returns a List of the entries of all pages. Joins the `lists` of those that span pages. */
 async function getEntries(view, parameters, key, lists) {
+  const pages = await getPages(view, parameters);
   const entries = new Map();
-  for (const entry of (await getPages(view, parameters)).flatMap((page) => page[view])) {
+  for (const entry of pages.flatMap((page) => page[view])) {
     const earlier = entries.get(entry[key]);
     if (earlier) lists.forEach((list) => earlier[list].push(...entry[list]));
     else entries.set(entry[key], entry);
+    if (entry.has_hidden) entries.get(entry[key]).lacks = HIDDEN;
   }
-  return [...entries.values()];
+  return listOf(entries.values(), pages.some((page) => page.has_hidden) && HIDDEN);
 }
 
 /** Adds the position and the age to the offsets of a consumer group. */
@@ -116,8 +157,9 @@ async function askBroker(broker, page, name) {
 
 // ---- sums and histories ------------------------------------------------------------------------
 
-/** Adds numbers and sums. The value is null if there are terms, but none is known. */
-export function sum(terms) {
+/** Adds an array or a List of numbers and sums. The value is null if only unknown terms exist. */
+export function sum(list) {
+  const terms = list.lacks ? [...list, null] : list;
   const known = terms.map((t) => (typeof t === "number" ? t : t?.value)).filter((n) => n != null);
   return {
     value: known.length === 0 && terms.length > 0 ? null : known.reduce((a, b) => a + b, 0),
@@ -207,6 +249,10 @@ function summarizeTopic(topic, before) {
 }
 
 function summarizeGroup(group, topics) {
+  const { lacks } = group;
+  group.offsets = listOf(group.offsets, lacks);
+  group.stuck ??= []; // a coordinator of version 0.6.0 does not report that
+
   const owners = new Map();
   for (const member of group.members)
     for (const { topic, partitions } of member.assignment ?? [])
@@ -230,9 +276,10 @@ function summarizeGroup(group, topics) {
     topic, partition, owner: owners.get(`${partition} ${topic}`),
     end: topics.get(topic)?.partitions[partition]?.log?.end_offset,
   })));
-  group.partitions = [...group.offsets, ...uncommitted.filter((row) => row.owner)];
+  group.partitions = listOf([...group.offsets, ...uncommitted.filter((row) => row.owner)], lacks);
 
-  group.topics = [...new Set([...group.offsets, ...assigned].map((row) => row.topic))].sort();
+  const names = new Set([...group.offsets, ...assigned].map((row) => row.topic));
+  group.topics = listOf(names, lacks).sort();
 
   // A group that has committed nothing has no lag that could be known.
   group.lag = group.offsets.length > 0 ? sum(group.offsets.map((row) => row.lag)) : { value: null };
@@ -249,13 +296,23 @@ function summarizeQueue(queue, topics, groups) {
   queue.scheduled = sum(firsts.map((row) => row.scheduled));
   queue.scheduled.isPartial ||= firsts.some((row) => row.has_more_scheduled);
 
-  const letters = topics.get(queue.dead_letter_topic)?.records ?? 0;
-  queue.dead = sum([...terms("dead"), letters]);
+  // The name of the dead-letter topic is null if it is hidden, and absent if there is none.
+  const hasLetters = "dead_letter_topic" in queue;
+  const letters = topics.get(queue.dead_letter_topic)?.records;
+  queue.dead = sum([sum(terms("dead")), ...(hasLetters ? [letters] : [])]);
 
   // Only the letters themselves say to which queue they belong.
-  queue.dead.isShared = letters.value > 0 &&
+  queue.dead.isShared = letters?.value > 0 &&
     groups.some((g) => g.name !== queue.name && g.dead_letter_topic === queue.dead_letter_topic);
   queue.oldestMs = terms("oldest_ms").filter((ms) => ms != null).sort(compare).at(-1);
+}
+
+/** Returns why the brokers may not have listed all groups, or false. */
+function groupsLack(brokers, topics) {
+  // A fenced broker coordinates no groups, but then they may have no coordinator.
+  const isSilent = (broker) => broker.error && broker.has_roles && !broker.fenced;
+  if (brokers.some(isSilent) || topics.get("__consumer_offsets")?.offline > 0) return MISSING;
+  return brokers.some((broker) => broker.groups.lacks) && HIDDEN;
 }
 
 function update(cluster, topicList) {
@@ -274,7 +331,9 @@ function update(cluster, topicList) {
 
   const total = (name) => sum(topicList.filter((t) => !isInternal(t)).map((t) => t[name]));
   model.total = { recordRate: total("recordRate"), byteRate: total("byteRate") };
-  Object.assign(model, { cluster, brokers: cluster.brokers, topics, groups, error: null });
+  model.groupList = listOf(groups.values(), groupsLack(cluster.brokers, topics));
+  const { brokers } = cluster;
+  Object.assign(model, { cluster, brokers, topics, topicList, groups, error: null });
   ageHistories(model.updatedMs);
 }
 
@@ -282,8 +341,7 @@ async function updateSettings(page, name) {
   const kind = { topic: "topic", group: "group", queue: "group" }[page];
   if (model.settings?.kind !== kind || model.settings?.name !== name) model.settings = null;
 
-  // busd logs a denied request, so do not repeat it while the page stays open.
-  if (!kind || model.settings?.error?.cause === FORBIDDEN) return;
+  if (!kind || isDenied(model.settings?.error)) return;
 
   try {
     model.settings = { kind, name, rows: (await get(`${kind}-settings`, { name })).settings };
@@ -305,6 +363,7 @@ export async function poll(page, parameters) {
     update(cluster, topics);
   } catch (error) {
     model.error = error.message;
+    model.needsLogin = error.cause === UNAUTHORIZED;
     ageHistories(Date.now());
   }
 }

@@ -2,12 +2,13 @@
 // The pages that show the model: the overview, topics, groups, queues, transactions and clients.
 
 import { chart } from "./charts.js";
-import { address, choose, compare, h } from "./dom.js";
+import { address, choose, compare, h, setFilter } from "./dom.js";
 import { badge, card, empty, filterRows, link, muted, table, tile } from "./dom.js";
 import * as format from "./format.js";
 import { countLetters, jobsCard } from "./jobs.js";
 import { choices } from "./kept.js";
-import { ALL_DELETED, isCluster, isInternal, model, sum } from "./model.js";
+import { ALL_DELETED, HIDDEN, MISSING, isCluster, isInternal, listOf } from "./model.js";
+import { model, noneOf, sum, userTopics } from "./model.js";
 
 const { UNKNOWN, byteRate, bytes, compact, count, duration, plural, rate } = format;
 
@@ -23,13 +24,22 @@ function total({ value, isPartial, isShared }, formatter) {
   return h("span", { title: "Not everything could be counted" }, "≥ ", formatter(value));
 }
 
-const numberColumn = (title, value, formatter, isMinor = false) => ({
-  title, isMinor, isNumber: true, order: value, cell: (row) => formatter(value(row)),
-});
+/** Formats the length of a List. */
+const length = (list) => total(sum(list.map(() => 1)), count);
+
+/** Returns a text such as "2 topics that you may see" for a List. */
+const amount = (list, noun) => `${plural(list.length, noun)}${list.lacks ? ` ${list.lacks}` : ""}`;
+
+const byName = (row) => row.name;
+const byId = (row) => row.id;
+
+function numberColumn(title, value, formatter = count, isMinor = false) {
+  const cell = (row) => formatter(value(row));
+  return { title, isMinor, isNumber: true, order: value, look: cell, cell };
+}
 
 const sumColumn = (title, name, formatter, isMinor = false) => ({
-  title, isMinor, isNumber: true,
-  order: (row) => row[name].value,
+  ...numberColumn(title, (row) => row[name].value, formatter, isMinor),
   cell: (row) => total(row[name], formatter),
 });
 
@@ -42,10 +52,11 @@ const textColumn = (title, text, isMinor = false) => ({
 });
 
 /** Describes a card with a table and a field that filters its rows by `text`. */
-function listCard(title, columns, rows, text, emptyText, footer) {
+function listCard(title, columns, rows, key, text, emptyText, footer) {
   const { field, matches } = filterRows(title, rows, text);
   return card(title, field,
-    table(title.toLowerCase(), columns, matches, rows.length > 0 ? "Nothing matches." : emptyText),
+    table(title.toLowerCase(), columns, matches, key,
+      rows.length > 0 ? "Nothing matches." : emptyText),
     footer);
 }
 
@@ -69,27 +80,51 @@ const lagChart = (groups, page) =>
 const jobChart = (queues, page) =>
   historyCard("Unfinished jobs", "jobs", page, queues, "lagHistory", compact);
 
-const userTopics = () => [...model.topics.values()].filter((topic) => !isInternal(topic));
-const allTopics = () => [...model.topics.values()].sort((a, b) => isInternal(a) - isInternal(b));
-const allQueues = () => [...model.groups.values()].filter((group) => group.type === "share");
-const consumerGroups = () => [...model.groups.values()].filter((group) => group.type !== "share");
+const allTopics = () => model.topicList.map((t) => t).sort((a, b) => isInternal(a) - isInternal(b));
+const allQueues = () => model.groupList.filter((group) => group.type === "share");
+const consumerGroups = () => model.groupList.filter((group) => group.type !== "share");
+const mayLackGroups = () => model.groupList.lacks === MISSING;
 
-/** A fenced broker coordinates no groups, but then they may have no coordinator. */
-const mayLackGroups = () =>
-  model.brokers.some((broker) => broker.error && broker.has_roles && !broker.fenced) ||
-  model.topics.get("__consumer_offsets")?.offline > 0;
+// ---- faults of applications --------------------------------------------------------------------
 
-/** Returns the text for an empty list, which proves nothing if a broker has not responded. */
-const noneOf = (what, mayLack = mayLackGroups()) =>
-  mayLack ? `The ${what} are unknown, because data is missing.` : `There are no ${what}.`;
+const isService = (name) => model.topics.has(`${name}.replies`);
 
-/** Describes a tile with a sum over groups, which is unknown if all of them may be missing. */
-function groupsTile(label, terms, note) {
-  if (terms.length === 0 && mayLackGroups()) return tile(label, UNKNOWN, "unknown");
+/** Returns true for the queue of a service whose requests no group reads. */
+const lacksServer = ({ type, name }) => type === "share" && isService(name) &&
+  !model.groupList.some((group) =>
+    group.members.length > 0 && (group.name === name || group.topics.includes(name)));
 
-  const all = sum(terms);
-  return tile(label, total({ ...all, isPartial: all.isPartial || mayLackGroups() }, count), note);
+/** Describes each place at which a group cannot advance, or a service cannot be called. */
+function groupFaults(group) {
+  const { name } = group;
+  if (lacksServer(group))
+    return [{ id: name, text: ["The service ", link("queue", name), " has no server."] }];
+
+  return group.stuck.map(({ topic, partition, offset }) => ({
+    id: `group ${partition} ${topic} ${name}`,
+    text: ["The group ", link("group", name), " is stuck at ",
+      h("a.name", { href: address("records", { topic, partition, offset }) },
+        `${topic}:${partition}, offset ${count(offset)}`), "."],
+  }));
 }
+
+/** Describes each topic in which a client has lost messages. */
+function clientFaults(client) {
+  const where = clientPlace(client);
+  const target = { href: address("clients"), onclick: setFilter("Clients", where) };
+  return client.topics.filter(({ lost }) => lost > 0).map(({ name, lost }) => ({
+    id: `client ${name} ${clientKey(client)}`,
+    text: [h("a.name", target, `${client.client_id} (${where})`),
+      ` has lost ${plural(lost, "message")} of `, link("topic", name), "."],
+  }));
+}
+
+const allFaults = () =>
+  [...model.groupList.flatMap(groupFaults), ...allClients().flatMap(clientFaults)];
+
+const faultsCard = (faults) => faults.length > 0 &&
+  card("Needs attention", null,
+    table("faults", [{ title: "Fault", cell: (fault) => fault.text }], faults, byId));
 
 // ---- brokers and replicas ----------------------------------------------------------------------
 
@@ -138,7 +173,7 @@ function brokerTable() {
 
   const { cluster_id: id } = model.cluster;
   return card("Brokers", muted(id ? `cluster ${id}` : "The ACLs hide the details."),
-    table("brokers", columns, model.brokers));
+    table("brokers", columns, model.brokers, byId));
 }
 
 const ROLES = { leader: "leader", follower: "in sync", behind: "out of sync", offline: "offline" };
@@ -179,7 +214,7 @@ function replicaMap() {
   ];
 
   return card("Leaders and replicas", roleLegend(),
-    table("map", columns, topics, "There are no topics."),
+    table("map", columns, topics, byName, noneOf("topics", all)),
     all.length > topics.length &&
       h("footer", h("a", { href: address("topics") }, `All ${count(all.length)} topics`)));
 }
@@ -204,29 +239,30 @@ function brokersClass(controller) {
 
 const rateTile = () =>
   tile("Records per second", total(model.total.recordRate, rate),
-    [total(model.total.byteRate, byteRate), ` in ${plural(userTopics().length, "topic")}`]);
+    [total(model.total.byteRate, byteRate), ` in ${amount(userTopics(), "topic")}`]);
 
 function lagTile(groups) {
   // A group without commits has no lag, and must not make the sum partial.
-  const lags = groups.filter((group) => group.offsets.length > 0).map((group) => group.lag);
-  return groupsTile("Consumer lag", lags, `in ${plural(groups.length, "group")}`);
+  const lags = groups.filter((g) => g.offsets.length > 0 || g.lacks).map((g) => g.lag);
+  return tile("Consumer lag", total(sum(lags), count), `in ${amount(groups, "group")}`);
 }
 
 function clusterOverview() {
   const topics = allTopics();
-  const groups = [...model.groups.values()];
+  const groups = model.groupList;
 
   const { controller } = model.cluster;
   const up = model.brokers.filter((broker) => broker.hasAnswered && !broker.fenced).length;
   const role = controller < 0 ? "no controller" : `controller: broker ${controller}`;
 
-  const partitions = sum(topics.map((topic) => topic.partitions.length)).value;
+  const partitions = sum(topics.map((topic) => topic.partitions.length));
   return [
     h("div.tiles",
       tile("Brokers up", `${up} of ${model.brokers.length}`, controller != null && role,
         brokersClass(controller)),
-      tile("Partitions", count(partitions), ...replicationState(topics)),
+      tile("Partitions", total(partitions, count), ...replicationState(topics)),
       rateTile(), lagTile(groups)),
+    faultsCard(allFaults()),
     h("div.pair", recordChart(userTopics(), "topic"), lagChart(groups, "group")),
     brokerTable(),
     replicaMap(),
@@ -234,11 +270,18 @@ function clusterOverview() {
 }
 
 /** Counts the problems of a broker. main.js describes them at the top of every page. */
-function healthTile({ hasAnswered, problems, uptime_ms: uptimeMs }) {
+function healthTile({ hasAnswered, problems, uptime_ms: uptimeMs, has_hidden: hasHidden }, faults) {
   if (!hasAnswered) return tile("Health", UNKNOWN, "no answer", "bad");
 
-  const uptime = uptimeMs != null && `up for ${duration(uptimeMs)}`;
-  if (problems.length === 0) return tile("Health", "No problems", uptime, "good");
+  if (problems.length === 0) {
+    if (faults.length > 0)
+      return tile("Health", plural(faults.length, "fault"), "listed below", "warn");
+    if (hasHidden || model.topicList.lacks || model.groupList.lacks)
+      return tile("Health", UNKNOWN, `no problem in the parts ${model.groupList.lacks || HIDDEN}`);
+
+    const uptime = uptimeMs != null && `up for ${duration(uptimeMs)}`;
+    return tile("Health", "No problems", uptime, "good");
+  }
 
   const isCritical = problems.some((problem) => problem.severity === "critical");
   return tile("Health", plural(problems.length, "problem"), "described above",
@@ -246,9 +289,9 @@ function healthTile({ hasAnswered, problems, uptime_ms: uptimeMs }) {
 }
 
 function jobsTile(queues) {
-  const jobs = (state) => queues.map((queue) => queue[state]);
-  return groupsTile("Waiting jobs", jobs("waiting"),
-    [total(sum(jobs("running")), count), ` running in ${plural(queues.length, "queue")}`]);
+  const jobs = (state) => total(sum(queues.map((queue) => queue[state])), count);
+  return tile("Waiting jobs", jobs("waiting"),
+    [jobs("running"), ` running in ${amount(queues, "queue")}`]);
 }
 
 /** Describes a card with the rows of the highest `rank`, and a link to the page that has all. */
@@ -259,8 +302,8 @@ function summaryCard(title, columns, rows, rank, hasOthers = false) {
   // The rows keep the order of their names, so that they do not change places at each poll.
   return card(title,
     (hasOthers || rows.length > top.size) && h("a", { href: address(page) }, `All ${page}`),
-    table(`top-${page}`, columns, rows.filter((row) => top.has(row)),
-      noneOf(page, page === "queues" && mayLackGroups())));
+    table(`top-${page}`, columns, rows.filter((row) => top.has(row)), byName,
+      noneOf(page, rows)));
 }
 
 function resources(broker) {
@@ -276,6 +319,7 @@ function resources(broker) {
 function singleOverview([broker]) {
   const queues = allQueues();
   const groups = consumerGroups();
+  const faults = allFaults();
   const failing = (queue) => queue.delayed.value + queue.dead.value;
   const without = (columns, ...titles) => columns.filter((c) => c && !titles.includes(c.title));
 
@@ -285,13 +329,14 @@ function singleOverview([broker]) {
   const hasOnlyQueues = groups.length === 0 && queues.length > 0;
 
   return [
-    h("div.tiles", healthTile(broker), rateTile(), lagTile(groups), jobsTile(queues)),
+    h("div.tiles", healthTile(broker, faults), rateTile(), lagTile(groups), jobsTile(queues)),
+    faultsCard(faults),
     h("div.pair", recordChart(topics, "topic"),
       hasOnlyQueues ? jobChart(queues, "queue") : lagChart(groups, "group")),
     h("div.pair.tables",
       summaryCard("Topics", without(topicColumns(), "Partitions", "Size", "Bytes/s"), topics,
         (topic) => topic.bytes.value, topics.length < userTopics().length),
-      summaryCard("Queues", without(queueColumns(), "Workers", "Oldest"), queues, failing)),
+      summaryCard("Queues", without(queueColumns(), "Scheduled", "Oldest"), queues, failing)),
     resources(broker),
   ];
 }
@@ -327,7 +372,7 @@ function settingsCard(kind, name, applies = () => true) {
   ];
   const rows = settings.rows.filter((s) => applies(s) && (showsDefaults || s.source !== "default"));
   return card("Settings", button,
-    table("settings", columns, rows, "All settings have their default values."));
+    table("settings", columns, rows, byName, "All settings have their default values."));
 }
 
 // ---- topics ------------------------------------------------------------------------------------
@@ -340,7 +385,7 @@ const isInMemory = (topic) => topic.settings?.["storage.type"] === "memory";
 function topicKind(topic) {
   if (isInternal(topic)) return "internal";
   if (topic.compacted) return topic.partitions.length === 1 ? "table" : "compacted";
-  if (model.topics.has(`${topic.name}.replies`)) return "service";
+  if (isService(topic.name)) return "service";
 
   const service = topic.name.match(/^(.+)\.replies(\.|$)/)?.[1];
   return model.topics.has(service) ? "replies" : null;
@@ -380,8 +425,8 @@ export function topicsPage() {
 
   return [
     h("div.pair", recordChart(userTopics(), "topic"), byteChart(userTopics(), "topic")),
-    listCard("Topics", topicColumns(), showsInternal ? allTopics() : userTopics(), (t) => t.name,
-      "There are no topics.", internal > 0 && h("footer", button)),
+    listCard("Topics", topicColumns(), showsInternal ? allTopics() : userTopics(), byName, byName,
+      noneOf("topics", model.topicList), internal > 0 && h("footer", button)),
   ];
 }
 
@@ -434,8 +479,9 @@ export function topicPage(parameters) {
   ];
 
   // A group may read several topics. This page shows only its lag in this one.
-  const lagHere = (g) => sum(g.offsets.filter((o) => o.topic === topic.name).map((o) => o.lag));
-  const groups = [...model.groups.values()]
+  const lagHere = (g) =>
+    sum([...g.offsets].filter((o) => o.topic === topic.name).map((o) => o.lag));
+  const groups = model.groupList
     .filter((group) => group.topics.includes(topic.name))
     .map((group) => ({ ...group, lag: group.offsets.length > 0 ? lagHere(group) : group.lag }));
 
@@ -450,10 +496,11 @@ export function topicPage(parameters) {
       tile("Size", total(topic.bytes, bytes), isCluster() && "of one replica"),
       tile("Records per second", total(topic.recordRate, rate), total(topic.byteRate, byteRate))),
     h("div.pair", recordChart([topic]), byteChart([topic])),
-    card("Partitions", isCluster() && roleLegend(), table("partitions", columns, topic.partitions)),
+    card("Partitions", isCluster() && roleLegend(),
+      table("partitions", columns, topic.partitions, (p) => p.partition)),
     topicClientsCard(topic),
-    (groups.length > 0 || mayLackGroups()) &&
-      card("Groups", null, table("readers", groupColumns(), groups, noneOf("groups"))),
+    (groups.length > 0 || groups.lacks) && card("Groups", null,
+      table("readers", groupColumns(), groups, byName, noneOf("groups", groups))),
     settingsCard("topic", topic.name),
   ];
 }
@@ -462,7 +509,11 @@ export function topicPage(parameters) {
 
 const STATIC_LEAVE = -2; // the epoch of a static member that has stopped
 
-function groupState({ type, state }) {
+function groupState(group) {
+  const { type, state, stuck } = group;
+  if (stuck.length > 0) return badge("stuck", "warn");
+  if (lacksServer(group)) return badge("no server", "warn");
+
   // In Kafka, a group without members is "Empty". For a queue, that would suggest that no job waits.
   if (type === "share" && state === "Empty") return badge("no workers");
   return badge(state, { Stable: "good", Empty: "" }[state] ?? "warn");
@@ -476,8 +527,8 @@ const groupColumns = () => [
     cell: (g) => link(g.type === "share" ? "queue" : "group", g.name) },
   textColumn("Type", (g) => g.type, true),
   { title: "State", order: (g) => g.state, cell: groupState },
-  { title: "Topics", cell: (g) => h("div.list", g.topics.map((name) => link("topic", name))),
-    isMinor: true },
+  { title: "Topics", isMinor: true, cell: ({ topics }) =>
+    h("div.list", topics.map((name) => link("topic", name)), topics.lacks && badge("hidden")) },
   numberColumn("Members", (g) => g.members.length, count, true),
   coordinatorColumn(),
   sumColumn("Lag", "lag", count),
@@ -490,7 +541,8 @@ const failureColumn = (title, name) => ({
 });
 
 const queueColumns = () => [
-  nameColumn("Queue", "queue", (q) => q.name),
+  { title: "Queue", order: byName,
+    cell: (q) => [link("queue", q.name), lacksServer(q) && [" ", groupState(q)]] },
   numberColumn("Workers", (q) => q.members.length, count, true),
   sumColumn("Waiting", "waiting", count),
   sumColumn("Running", "running", count, true),
@@ -503,15 +555,16 @@ const queueColumns = () => [
 function queueTiles(queue) {
   const topic = queue.dead_letter_topic;
   const letters = topic && h("a.name", { href: address("records", { topic }) }, topic);
+  const noLetters = topic === null ? "in a hidden topic" : "no dead-letter topic";
   const own = queue.dead.isShared ? countLetters() : null;
-  const dead = own == null ? queue.dead : sum([...queue.offsets.map((row) => row.dead), own]);
+  const dead = own == null ? queue.dead : sum([sum(queue.offsets.map((row) => row.dead)), own]);
   return h("div.tiles",
     tile("Waiting", total(queue.waiting, count),
       queue.oldestMs != null && `oldest unfinished job: ${duration(queue.oldestMs)}`),
     tile("Running", total(queue.running, count), `on ${plural(queue.members.length, "worker")}`),
     tile("Delayed", total(queue.delayed, count), "until a retry"),
     tile("Scheduled", total(queue.scheduled, count), "for a later time"),
-    tile("Dead", total(dead, count), letters || "no dead-letter topic",
+    tile("Dead", total(dead, count), letters || noLetters,
       dead.value > 0 ? "warn" : ""));
 }
 
@@ -541,12 +594,12 @@ const linkColumns = () => [
 ];
 
 export function groupsPage() {
-  const groups = [...model.groups.values()];
+  const groups = model.groupList;
   const links = groups.filter((group) => group.link);
   return [
     lagChart(groups, "group"),
-    links.length > 0 && card("Links", null, table("links", linkColumns(), links)),
-    listCard("Groups", groupColumns(), groups, (g) => g.name, noneOf("groups")),
+    links.length > 0 && card("Links", null, table("links", linkColumns(), links, byName)),
+    listCard("Groups", groupColumns(), groups, byName, byName, noneOf("groups", groups)),
   ];
 }
 
@@ -554,7 +607,7 @@ export function queuesPage() {
   const queues = allQueues();
   return [
     jobChart(queues, "queue"),
-    listCard("Queues", queueColumns(), queues, (q) => q.name, noneOf("queues")),
+    listCard("Queues", queueColumns(), queues, byName, byName, noneOf("queues", queues)),
     h("p.note", "A service is listed too: its requests are the jobs of a queue."),
   ];
 }
@@ -569,7 +622,7 @@ export function groupPage(parameters) {
   const isQueue = group.type === "share";
   const assignment = (member) =>
     h("div.list", member.assignment?.map(({ topic, partitions }) =>
-      h("span", link("topic", topic), muted(" ", format.ranges(partitions)))));
+      h("span", { key: topic }, link("topic", topic), muted(" ", format.ranges(partitions)))));
   const members = [
     textColumn("Client", (m) => m.client_id),
     textColumn("Member", (m) => m.instance_id ?? m.member_id, true),
@@ -582,7 +635,10 @@ export function groupPage(parameters) {
   const recordLink = ({ topic, partition }, offset) =>
     h("a", { href: address("records", { topic, partition, offset: Math.max(0, offset) }) },
       count(offset));
-  const next = (o) => (o.offset == null ? muted("never") : recordLink(o, o.offset));
+  const next = (o) => {
+    if (o.offset == null) return muted("never");
+    return isQueue && o.offset < 0 ? UNKNOWN : recordLink(o, o.offset);
+  };
   const position = (o) => (o.position == null ? UNKNOWN : recordLink(o, o.position));
   const offsets = [
     nameColumn("Topic", "topic", (o) => o.topic),
@@ -604,16 +660,16 @@ export function groupPage(parameters) {
     isQueue ? queueTiles(group) : h("div.tiles",
       tile("Lag", total(group.lag, count), "records not yet committed"),
       tile("Members", count(group.members.length), group.assignor && `assignor: ${group.assignor}`),
-      tile("Partitions", count(group.partitions.length),
-        `in ${plural(group.topics.length, "topic")}`),
+      tile("Partitions", length(group.partitions), `in ${amount(group.topics, "topic")}`),
       isCluster() && tile("Coordinator", `broker ${group.coordinator}`)),
+    faultsCard(groupFaults(group)),
     isQueue && jobsCard(group),
     isQueue ? jobChart([group]) : lagChart([group]),
     card(isQueue ? "Workers" : "Members", null,
-      table("members", members, group.members, "None is connected.")),
+      table("members", members, group.members, (m) => m.member_id, "None is connected.")),
     card("Offsets", null,
       table(isQueue ? "shares" : "offsets", offsets, group.partitions,
-        "The group has no offsets.")),
+        (o) => `${o.partition} ${o.topic}`, noneOf("offsets", group.partitions))),
     group.type !== "classic" &&
       settingsCard("group", group.name, (s) => s.name.startsWith("consumer.") !== isQueue),
   ];
@@ -646,8 +702,9 @@ export function transactionsPage() {
 
   const text = (t) => [t.id, t.producer_id, ...t.partitions.map((p) => p.topic)].join(" ");
   const isLoading = model.brokers.every((broker) => !broker.transactions);
-  return listCard("Transactions", columns, rows, text,
-    isLoading && !mayLackGroups() ? "Loading…" : noneOf("transactional ids that you may see"));
+  const none = noneOf("transactional ids", { lacks: mayLackGroups() ? MISSING : HIDDEN });
+  return listCard("Transactions", columns, listOf(rows, mayLackGroups() && MISSING), byId, text,
+    isLoading && !mayLackGroups() ? "Loading…" : none);
 }
 
 // ---- clients -----------------------------------------------------------------------------------
@@ -667,11 +724,13 @@ function allClients() {
       merged.group ||= client.group;
       merged.connected_ms = Math.max(merged.connected_ms, client.connected_ms);
 
-      for (const { name, writes, direct, lag, held_bytes: held } of client.topics) {
+      for (const { name, writes, direct, lag, lost, held_bytes: held } of client.topics) {
         const use = `${writes} ${name}`;
-        if (!merged.uses.has(use)) merged.uses.set(use, { name, writes, lag: 0, brokers: [] });
+        if (!merged.uses.has(use))
+          merged.uses.set(use, { name, writes, lag: 0, lost: 0, brokers: [] });
         const topic = merged.uses.get(use);
         topic.lag += Math.max(0, lag);
+        if (lost > 0) topic.lost += lost;
         if (held > 0) topic.held = held;
         if (direct) topic.isDirect = true;
         else topic.brokers.push(broker.id);
@@ -679,17 +738,22 @@ function allClients() {
     }
   }
 
-  return [...clients.values()]
+  const isSilent = (broker) => broker.error && broker.has_roles && !broker.clients;
+  return listOf(clients.values(), model.brokers.some(isSilent) && MISSING)
     .map((client) => ({ ...client, topics: [...client.uses.values()] }))
     .sort((a, b) => compare(a.client_id, b.client_id));
 }
 
-function clientTopic({ name, writes, isDirect, brokers, lag, held }) {
+function clientTopic({ name, writes, isDirect, brokers, lag, lost, held }) {
   const via = isCluster() ? `via broker ${brokers.join(", ")}` : "via busd";
-  return h("div.list", h("span", muted(writes ? "writes " : "reads "), link("topic", name)),
+  return h("div.list", { key: `${writes} ${name}` },
+    h("span", muted(writes ? "writes " : "reads "), link("topic", name)),
     isDirect && badge("direct", "accent"), brokers.length > 0 && badge(via),
+    lost > 0 && badge(`${count(lost)} lost`, "warn"),
     lag > 0 && muted(`${count(lag)} behind`), held > 0 && muted(`holds ${bytes(held)}`));
 }
+
+const clientPlace = (c) => c.address || (c.pid >= 0 ? `pid ${c.pid}` : c.user);
 
 const clientIdentity = (c) => [
   h("span.name", c.client_id || UNKNOWN),
@@ -705,10 +769,10 @@ const clientColumns = () => [
   numberColumn("Connected", (c) => c.connected_ms, duration, true),
 ];
 
-function noClients(text) {
-  if (model.brokers.some((b) => b.error && b.has_roles && !b.clients))
-    return noneOf("clients", true);
-  return model.brokers.some((b) => b.clients) ? text : "Loading…";
+/** busd does not say whether it hides the clients of other users. */
+function noClients(text, { lacks }) {
+  if (!lacks && !model.brokers.some((broker) => broker.clients)) return "Loading…";
+  return lacks ? noneOf("clients", { lacks }) : text;
 }
 
 /** Describes the writer that has left a topic last, unless it is among the connected `clients`. */
@@ -717,13 +781,20 @@ function lastWriter(name, clients) {
     .map((broker) => broker.lastWriter)
     .filter((writer) => writer?.topic === name && writer.left_ms != null)
     .sort((a, b) => a.left_ms - b.left_ms);
-  if (!last || clients.some((client) => clientKey(client) === clientKey(last))) return null;
+  if (!last) {
+    const hasWriter = clients.some((client) => client.topics.some((use) => use.writes));
+    const isLoaded = model.brokers.some((broker) => broker.lastWriter?.topic === name);
+    return !hasWriter && isLoaded && h("footer", "Last writer to leave: unknown",
+      muted(`busd has noted none ${HIDDEN} since it started`));
+  }
+  if (clients.some((client) => clientKey(client) === clientKey(last))) return null;
 
   const facts = [`user ${last.user}`, last.address || (last.pid >= 0 && `pid ${last.pid}`),
     isCluster() && `on broker ${last.broker}`];
   const time = format.dateTime(model.updatedMs - last.left_ms).slice(0, 19);
   return h("footer", { id: "last-writer" },
-    h("span.name", "Last writer to leave: ", h("b.name", last.client_id || UNKNOWN),
+    h("span.name", `Last ${last.is_one_of_several ? "of several possible writers" : "writer"}`,
+      " to leave: ", h("b.name", last.client_id || UNKNOWN),
       ` (${facts.filter(Boolean).join(", ")})`),
     muted(`left ${duration(last.left_ms)} ago, at ${time}`));
 }
@@ -736,17 +807,18 @@ function topicClientsCard({ name }) {
 
   return card("Writers and readers",
     muted("connected now; after a restart of busd, a writer appears when it sends"),
-    table("topic-clients", clientColumns(), clients,
-      noClients("No client that you may see uses this topic.")),
+    table("topic-clients", clientColumns(), clients, clientKey,
+      noClients("No client that you may see uses this topic.", clients)),
     lastWriter(name, clients));
 }
 
 export function clientsPage() {
+  const clients = allClients();
   const text = (c) =>
-    [c.client_id, c.user, c.command, c.address, c.group, ...c.topics.map((t) => t.name)].join(" ");
+    [c.client_id, c.user, c.command, clientPlace(c), c.group, ...c.topics.map(byName)].join(" ");
   return [
-    listCard("Clients", clientColumns(), allClients(), text,
-      noClients("There are no clients.")),
+    listCard("Clients", clientColumns(), clients, clientKey, text,
+      noClients("There are no clients that you may see.", clients)),
     h("p.note", "The clients of other users are listed only for super users, or with an ACL to " +
       "describe the cluster."),
   ];

@@ -4,9 +4,9 @@
 import { address, badge, card, choose, empty, h, muted, redraw } from "./dom.js";
 import { bytes, count, dateTime, plural, ranges } from "./format.js";
 import { choices, visit } from "./kept.js";
-import { isInternal, model } from "./model.js";
+import { model, noneOf, userTopics } from "./model.js";
 import { PAGE_RECORDS, fill, follow, isOpen, mayRecover, merge, newScan } from "./scan.js";
-import { retry, stop } from "./scan.js";
+import { retry, startAtEnds, stop } from "./scan.js";
 import { decode, download } from "./values.js";
 
 const FORMATS = { auto: "Auto", text: "Text", json: "JSON", hex: "Hex" };
@@ -44,6 +44,14 @@ function update(query) {
     if (shown.scan) stop(shown.scan);
     const scan = newScan(query.topic, query.partition ? [Number(query.partition)] : all,
       start && { [start]: query[start] }, query.search ?? "");
+
+    // After a reload or Back, show the same page, even if records have arrived meanwhile.
+    const { place } = visit();
+    if (place?.shape === shape) {
+      scan.count = place.count;
+      if (!start) startAtEnds(scan, place.ends);
+    }
+
     Object.assign(shown, { query, shape, scan, isLive: visit().isLive, polledMs: model.updatedMs });
     fill(scan).then(redraw);
   } else if (!shown.scan.isBusy && shown.polledMs !== model.updatedMs) {
@@ -126,9 +134,9 @@ function shortField(field) {
 }
 
 /** Returns the start of a key or a value as text for a cell of a table. */
-export function preview(field, maxBytes = PREVIEW_BYTES) {
+export function preview(field) {
   if (!field) return "null";
-  const { data, isCut, text } = inspect(field, "auto", maxBytes);
+  const { data, isCut, text } = inspect(field, "auto", PREVIEW_BYTES);
   return `${text ?? toHex(data)}${isCut ? "…" : ""}`;
 }
 
@@ -139,7 +147,7 @@ function downloadButton(topic, r) {
     redraw();
   };
   return [
-    h("button.button", { name: "download", onclick }, `Download ${bytes(r.value.size)}`),
+    h("button.button.download", { onclick }, `Download ${bytes(r.value.size)}`),
     r.downloadError && h("span.name.error", `Cannot download the value: ${r.downloadError}.`),
   ];
 }
@@ -154,8 +162,8 @@ function value(topic, r) {
   const json = text !== null && format !== "text" && !isCut ? prettyJson(text) : null;
   return [
     text === null ? h("pre.hex", hexDump(data)) : h("pre", json ?? text),
-    isCut && h("div.list.cut", muted(`Only the first ${bytes(data.length)} are shown.`),
-      downloadButton(topic, r)),
+    (isCut || text === null) && h("div.list.cut",
+      isCut && muted(`Only the first ${bytes(data.length)} are shown.`), downloadButton(topic, r)),
     format === "json" && !json && !isCut && muted("This value is not JSON."),
   ];
 }
@@ -182,7 +190,7 @@ function record(topic, r) {
   const { partition, offset } = r;
   const header = (one) => h("span.header", shortField(one.key), ": ", shortField(one.value));
   const more = r.header_count - r.headers.length;
-  return h("article.record",
+  return h("article.record", { key: `${partition} ${offset}` },
     h("div.meta",
       h("b", h("a", { href: address("records", { topic, partition, offset }) }, count(offset))),
       h("span.partition.muted", `partition ${partition}`), muted(dateTime(r.timestamp)),
@@ -201,6 +209,7 @@ function go(query) {
     location.hash = target;
   } else {
     // The same address causes no hashchange event, but the query must still run again.
+    visit().place = null;
     reset();
     redraw();
   }
@@ -223,12 +232,12 @@ function form(query) {
   const start = chosenStart ?? given;
 
   const field = (label, control) => h("label", h("span.label", label), control);
-  const option = (value, text, chosen) => h("option", { value, selected: value === chosen }, text);
+  const option = (value, text, chosen) =>
+    h("option", { key: value, value, selected: value === chosen }, text);
   const input = (name, type, value, extra) =>
     h("input", { key: type, name, type, value, required: true, ...extra });
 
-  const listed = [...model.topics.values()].filter((topic) => !isInternal(topic));
-  const names = [...new Set([...listed.map((topic) => topic.name), query.topic])];
+  const names = [...new Set([...userTopics().map((topic) => topic.name), query.topic])];
   const onTopic = (event) => go({ topic: event.target.value });
   const onStart = (event) => {
     chosenStart = event.target.value;
@@ -264,6 +273,8 @@ function formatButtons() {
 function turnTo(end, isLive = false) {
   shown.isLive = visit().isLive = isLive;
   shown.scan.count = end;
+  visit().place = end > PAGE_RECORDS &&
+    { shape: shown.shape, count: end, ends: shown.scan.cursors.map((cursor) => cursor.end) };
   fill(shown.scan).then(redraw);
   redraw();
 }
@@ -301,7 +312,7 @@ function toolbar({ query, scan, isLive }, hasMore) {
 export function failures(scan) {
   const failed = new Map();
   for (const { error, partition } of scan.cursors)
-    if (error) failed.set(error, [...(failed.get(error) ?? []), partition]);
+    if (error) failed.set(error.message, [...(failed.get(error.message) ?? []), partition]);
   const errors = [...failed].slice(0, ERRORS_MAX).map(([error, partitions]) =>
     h("div.notice.bad.name",
       `Cannot read partition${partitions.length > 1 ? "s" : ""} ${ranges(partitions)}: ${error}.`));
@@ -356,9 +367,8 @@ function results() {
 }
 
 export function recordsPage(parameters) {
-  const first = [...model.topics.values()].find((topic) => !isInternal(topic));
-  const query = shown.query ?? { topic: first?.name, ...Object.fromEntries(parameters) };
-  if (!query.topic) return card("Records", null, empty("There are no topics."));
+  const query = shown.query ?? { topic: userTopics()[0]?.name, ...Object.fromEntries(parameters) };
+  if (!query.topic) return card("Records", null, empty(noneOf("topics", userTopics())));
 
   update(query);
   return [form(query), card("Records", formatButtons(), results())];

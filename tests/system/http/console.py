@@ -436,7 +436,7 @@ def test_other_leader(page, brokers, tmp_path):
     page.wait_for_text("Last writer to leave: boiler", "on broker 3)")
     go(page, "records", topic="far")
     page.wait_for_text("Download")
-    assert page.download("[name=download]", tmp_path / "far-0-0.bin") == value.encode()
+    assert page.download(".download", tmp_path / "far-0-0.bin") == value.encode()
     first.busctl("topic", "delete", "far")
 
 
@@ -528,7 +528,7 @@ def test_one_broker(page):
         bus.busctl("produce", "mail", stdin="a\nb\nc\n")
         bus.busctl("group", "reset", "audit", "mail", "--to", 1, "--execute")
         page.open(web.url(bus))
-        page.until(lambda: row(page, "top-queues", "mail")[1:2] == ["3"], "the queue")
+        page.until(lambda: row(page, "top-queues", "mail")[1:3] == ["0", "3"], "the queue")
         assert [cells[:2] for cells in rows(page, "top-topics")] == [["mail", "3"]]
         assert "No problems" in page.text()
 

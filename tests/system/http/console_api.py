@@ -217,6 +217,25 @@ def test_searches(brokers):
         assert response.status == 400 and "256 bytes" in response.text, response
 
 
+def test_newest_of(brokers):
+    """A response omits the records that a later one among the requested offsets replaces."""
+    first = brokers.node(1)
+    first.busctl("topic", "create", "keys", "-p", 3, "-r", 3)
+    where = {"topic": "keys", "partition": remote_partition(brokers, "keys")}
+    records = [(TIME, key, b"v", []) for key in (b"a", b"b", None, b"a", None, b"b")]
+    for part in records[:2], [*records[2:], (TIME, b"a", None, [])]:
+        produce(brokers, *where.values(), batches.build(part, ZSTD))
+
+    def read(**parameters):
+        page = get(first, "records", **where, **parameters)
+        return [r["offset"] for r in page["records"]], page["next_offset"]
+
+    assert read(offset=0, newest_of=100) == ([2, 4, 5, 6], 7)
+    assert read(offset=0, newest_of=5) == ([1, 2, 3, 4], 5)
+    assert read(offset=0, newest_of=7, limit=2) == ([2, 4], 5)
+    assert read(offset=1 << 62, newest_of=(1 << 31) - 1) == ([], 7)
+
+
 def test_groups_and_clients(brokers):
     """The groups and clients of other brokers are listed."""
     name = os.fsdecode(b'"quoted" \xff')

@@ -1,20 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks in headless Chromium that the console's lists are current and complete, or say what they
-lack, and that the user's place survives. The cases share one broker."""
+lack, and that the user's place survives. The cases share one browser, and most one broker."""
 
+import contextlib
+import http.server
 import os
 import re
+import struct
 import subprocess
 import sys
+import threading
 import time
 
 import browser
+import certificates
 import harness
 import pytest
+import tutorial
 import web
-from group_member import Member, poll_until
+from group_member import Member, poll_until, subscribed
 
-sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
+sys.path[:0] = [str(harness.SOURCE / path) for path in ("tests/interop", "tests/system/pubsub")]
+from program import Program  # noqa: E402
 from wire_client import batches, connection, fixture, share, txn  # noqa: E402
 
 HOSTILE = '<img src=x onerror=alert(1)>"'
@@ -32,6 +39,12 @@ INSTRUMENTS = """
     };"""
 
 pytestmark = browser.NEEDS
+
+
+def needs_python(test):
+    for mark in tutorial.NEEDS:
+        test = mark(test)
+    return test
 
 
 @pytest.fixture(scope="module")
@@ -62,6 +75,22 @@ def put(bus, topic, pairs, age_ms=0):
             data = [{"Name": topic, "PartitionData": partitions}]
             response = client.call("Produce", 9, Acks=1, TimeoutMs=60000, TopicData=data)
             assert response["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0, response
+
+
+@contextlib.contextmanager
+def visiting(page, bus, url):
+    """Shows another console, and then that of the shared broker again."""
+    try:
+        page.open(url)
+        yield
+    finally:
+        page.open(web.url(bus))
+
+
+def reload(page):
+    page.evaluate("window.isOld = true")
+    page.call("Page.reload")
+    page.until(lambda: page.evaluate("!window.isOld && Boolean(window.requests)"), "the reload")
 
 
 def column(page, table, index=1):
@@ -115,6 +144,41 @@ def test_last_writer(page, bus):
     assert described() == []
 
 
+@needs_python
+def test_idle_writer(page, bus):
+    """A publisher that has sent nothing is no last writer, and the page says what is unknown."""
+
+    def start(name, count):
+        program = Program(bus)
+        program(f"p = Publisher('pulse', {{'client.id': '{name}'}}); publish(p, range({count}), 1)")
+        return program
+
+    def writers():
+        found = bus.json("topic", "describe", "pulse")[0]["writers"]
+        return [(w["client_id"], w["left"] is not None) for w in found]
+
+    def end(program, name):
+        program.process.kill()
+        harness.until(lambda: (name, False) not in writers(), f"the end of {name}")
+
+    end(start("idle", 0), "idle")
+    assert writers() == []
+    page.go("topic", name="pulse")
+    page.wait_for_text("Last writer to leave: unknown")
+
+    end(start("real", 1), "real")
+    end(start("idle", 0), "idle")
+    assert writers() == [("real", True)]
+    page.wait_for_text("Last writer to leave: real")
+
+    # busd cannot tell which of two connected publishers has sent the message.
+    idle = start("idle", 0)
+    end(start("second", 1), "second")
+    end(idle, "idle")
+    assert writers() == [("second", True)]
+    page.wait_for_text("Last of several possible writers to leave: second")
+
+
 def test_busy_key(page, bus):
     """A busy key hides no other, and changes are followed by reading only the new records."""
     bus.busctl("table", "create", "busy")
@@ -129,15 +193,42 @@ def test_busy_key(page, bus):
     assert "offset=25002" in request
 
 
+def test_replaced_values(page, bus):
+    """The page does not fetch the values that have been replaced, and says if its list is old."""
+    bus.busctl("table", "create", "fast")
+    put(bus, "fast", [(b"quiet", b"1")])
+    page.go("entries", topic="fast")
+    expect_entries(page, {"quiet": "1"})
+
+    page.evaluate("window.held = 'api/records'")
+    put(bus, "fast", [(b"k%d" % (n % 3), b"%d" % n) for n in range(60000)])
+    for _ in range(8):
+        put(bus, "fast", [(b"large", b"x" * 100000)] * 5)
+    put(bus, "fast", [(b"large", b"small")])
+    page.evaluate("{ const now = Date.now; Date.now = () => now() + 6000; window.now = now }; 0")
+    page.wait_for_text("Catching up with fast: this is its state at")
+
+    take_record_requests(page)
+    page.evaluate("window.held = undefined")
+    expected = {"quiet": "1", "k0": "59997", "k1": "59998", "k2": "59999", "large": "small"}
+    expect_entries(page, expected)
+    assert len(take_record_requests(page)) < 40  # all records would take 120
+    reload(page)
+    expect_entries(page, expected)
+
+
 def test_unfinished_list(page, bus):
     """While the older records are being read, the list says that it lacks them."""
     bus.busctl("table", "create", "long")
-    put(bus, "long", [(b"old", b"1"), *((b"busy", b"%d" % n) for n in range(23000))])
+    put(bus, "long", [(b"key", b"old"), *((b"k%d" % n, b"1") for n in range(23000))])
+    put(bus, "long", [(b"key", b"new")])
     page.evaluate("window.held = 'offset=0'")
     page.go("entries", topic="long")
-    page.wait_for_text("Still reading long", "At least 1 entry")
+    page.wait_for_text("Still reading long", "At least ")
     page.evaluate("window.held = undefined")
-    expect_entries(page, {"busy": "22999", "old": "1"})
+    page.wait_for_text("23,001 entries")
+    page.fill("input[type=search]", "key")
+    expect_entries(page, {"key": "new"})
 
 
 def test_expiry(page, bus):
@@ -189,7 +280,23 @@ def test_large_values(page, bus, tmp_path):
     page.fill("[name=search]", " haystack ")
     page.click("form button")
     page.until(lambda: len(page.texts(".record")) == 1, "the match")
-    assert page.download("[name=download]", tmp_path / "texts-0-1.bin") == large
+    assert page.download(".download", tmp_path / "texts-0-1.bin") == large
+
+
+def test_binary_values(page, bus, tmp_path):
+    """The filter finds text in values that are shown in hexadecimal, and those can be saved."""
+    colored = b"\x1b[31mdisk failed\x1b[0m"
+    bus.busctl("table", "create", "logs")
+    put(bus, "logs", [(b"a", b"caf\xe9 closed"), (b"b", b"fine"), (b"c", colored)])
+    page.go("entries", topic="logs")
+    page.until(lambda: len(column(page, "entries")) == 3, "the entries")
+    for word, key in ("closed", "a"), ("failed", "c"), ("66 e9", "a"):
+        page.fill("input[type=search]", word)
+        assert column(page, "entries") == [key]
+
+    page.go("records", topic="logs")
+    page.until(lambda: len(page.texts(".download")) == 2, "the buttons")
+    assert page.download(".download", tmp_path / "logs-0-2.bin") == colored
 
 
 def test_scheduled_jobs(page, bus):
@@ -339,12 +446,6 @@ def test_focus(page, bus):
 
 def test_place(page, bus):
     """Back and a reload keep the scroll position, the filter and Live."""
-
-    def reload():
-        page.evaluate("window.isOld = true")
-        page.call("Page.reload")
-        page.until(lambda: page.evaluate("!window.isOld && Boolean(window.requests)"), "the reload")
-
     bus.busctl("table", "create", "place")
     put(bus, "place", [(b"%s%02d" % (kind, n), b"v") for kind in (b"k", b"x") for n in range(60)])
     page.go("entries", topic="place")
@@ -355,15 +456,271 @@ def test_place(page, bus):
     page.wait_for_text("Oldest first")
     assert page.evaluate("scrollY") == 0
 
-    for action in lambda: page.evaluate("history.back()"), reload:
+    for action in lambda: page.evaluate("history.back()"), lambda: reload(page):
         action()
         page.until(lambda: len(column(page, "entries")) == 60, "the filtered entries")
         assert page.evaluate("scrollY") == 700
 
     page.go("records", topic="place")
     page.wait_for_text("Live")
+    page.click("[name=forth]")
+    older = [str(offset) for offset in range(94, 69, -1)]
+    page.until(lambda: page.texts(".record b") == older, "the second page")
+    put(bus, "place", [(b"k", b"before the reload")])
+    reload(page)
+    page.until(lambda: page.texts(".record b") == older, "the same page")
+
     page.click("[name=live]")
-    reload()
+    reload(page)
     page.wait_for_text("as they arrive")
     put(bus, "place", [(b"k", b"after the reload")])
     page.wait_for_text("after the reload")
+
+
+def test_row_identity(page, bus):
+    """The focus and the pointer stay on their row while others appear, vanish or change places."""
+
+    def names():
+        return [name for name in column(page, "topics") if name.startswith("row.")]
+
+    def focused():
+        return page.evaluate("document.activeElement.innerText")
+
+    bus.busctl("topic", "create", "row.b", "row.c")
+    page.go("topics")
+    page.wait_for_text("row.c")
+    page.fill("input[type=search]", "row.")
+    page.until(lambda: len(names()) == 2, "the rows")
+    page.click("#topics th:nth-child(3) button")  # the most records first
+    x, y = page.evaluate(
+        """{ const link = document.querySelector("[href$='row.c']:is(td a)");
+        link.focus();
+        const box = link.getBoundingClientRect();
+        [box.x + 5, box.y + 5] }"""
+    )
+    page.call("Input.dispatchMouseEvent", type="mouseMoved", x=x, y=y)
+    for change, expected in (
+        (lambda: bus.busctl("topic", "create", "row.a"), "abc"),
+        (lambda: put(bus, "row.c", [(None, b"x")]), "cab"),
+        (lambda: put(bus, "row.b", [(None, b"x")] * 2), "bca"),
+        (lambda: bus.busctl("topic", "delete", "row.b"), "ca"),
+    ):
+        change()
+        page.until(lambda: names() == [f"row.{letter}" for letter in expected], expected)
+        assert focused() == "row.c"
+        assert page.evaluate(f"document.elementFromPoint({x}, {y}).innerText") == "row.c"
+    page.call("Input.dispatchMouseEvent", type="mouseMoved", x=0, y=0)
+
+    # Sizes that differ by less than is shown do not decide the order.
+    put(bus, "row.a", [(None, b"x" * 200000)])
+    put(bus, "row.c", [(None, b"x" * 200000)])
+    page.until(lambda: column(page, "topics", 4) == ["195 KiB"] * 2, "the sizes")
+    for _ in "descending", "ascending":
+        page.click("#topics th:nth-child(4) button")
+        assert names() == ["row.a", "row.c"]
+    page.fill("input[type=search]", "")
+
+    page.go("records", topic="row.c")
+    page.until(lambda: page.texts(".download"), "the record")
+    page.click("[name=live]")
+    page.evaluate("document.querySelector('.download').focus()")
+    put(bus, "row.c", [(None, b"y" * 20000)])
+    page.until(lambda: len(page.texts(".download")) == 2, "the next record")
+    assert focused() == "Download 195 KiB"
+
+    # A new topic must not change the one that the form has selected.
+    page.fill("[name=topic]", "row.a")
+    page.until(lambda: len(page.texts(".record")) == 1, "the other topic")
+    bus.busctl("topic", "create", "row.0")
+    page.until(lambda: "row.0" in page.texts("option"), "the new topic")
+    assert page.evaluate("document.querySelector('[name=topic]').value") == "row.a"
+
+
+# ---- faults of applications ---------------------------------------------------------------------
+
+
+@needs_python
+def test_lost_messages(page, bus):
+    """The overview leads to a subscriber that has lost messages, and the filter finds its pid."""
+    publisher, subscriber = Program(bus), Program(bus)
+    publisher("p = Publisher('news', storage='256k')")
+    subscriber("s = Subscriber('news'); s.poll(0)")
+    publisher("p.wait_for_subscribers(); publish(p, range(100))")
+    harness.until(lambda: bus.partitions("news")[0]["start_offset"] >= 100 - 18, "retention")
+    subscriber("next(n for n in range(100) if numbers(s, 1) == [99])")
+    lost, pid = subscriber("s.lost_messages()"), subscriber.process.pid
+    assert lost > 0
+
+    page.go("")
+    page.until(lambda: f"has lost {lost} messages" in "".join(column(page, "faults")), "the loss")
+    page.click("#faults a")
+    page.until(lambda: len(page.rows("clients")) == 1, "the subscriber alone")
+    page.wait_for_text(f"pid {pid}", f"{lost} lost")
+    page.fill("input[type=search]", publisher.process.pid)
+    assert f"pid {publisher.process.pid}" in "".join(column(page, "clients"))
+    page.fill("input[type=search]", "")
+    for program in publisher, subscriber:
+        program.process.kill()
+
+
+def test_stuck_group_and_dead_service(page, bus):
+    """The overview leads to a service without a server, and to the record of a stuck group."""
+    with harness.Bus(settings={**web.LISTENER, "group.initial.rebalance.delay.ms": 0}) as own:
+        clock = own.directory / "clock"
+        clock.write_bytes(bytes(24))
+        shim = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}
+        own.start(env=own.environment(extra=shim))
+        command = own.program("busctl"), "--socket", own.socket, "reply", "shout", "--", "cat"
+        server = own.spawn(command, "server")
+
+        with visiting(page, bus, web.url(own)):
+            page.until(lambda: column(page, "top-queues", 2) == ["1"], "the server")
+            assert "No problems" in page.text() and not page.rows("faults")
+            server.kill()
+            page.wait_for_text("The service shout has no server")
+            assert "No problems" not in page.text()
+            page.click("#faults a")
+            page.until(lambda: page.texts(".title .badge") == ["no server"], "the service")
+
+            own.busctl("topic", "create", "orders")
+            own.busctl("produce", "orders", stdin="good\nbad\nlater\n")
+            own.busctl("group", "reset", "billing", "orders", "--to", 0, "--execute")
+            settings = "group.id=billing", "max.poll.records=1", "max.poll.interval.ms=2000"
+            hung = subscribed(own, *settings, topics="orders")
+            poll_until(lambda: ("orders", 0, 1) in hung.read, hung)
+            describe = "group", "describe", "billing"
+            harness.until(lambda: not own.json(*describe)[0]["member_count"], "the leave")
+            with open(clock, "r+b") as file:
+                file.write(struct.pack("qq", 0, 31))
+
+            for name, parameters in ("", {}), ("group", {"name": "billing"}):
+                page.go(name, **parameters)
+                page.wait_for_text("The group billing is stuck at orders:0, offset 1")
+            assert "stuck" in page.texts(".title .badge")
+            page.click("#faults a[href*=records]")
+            page.until(lambda: page.texts(".record pre")[:1] == ["bad"], "the record")
+
+
+# ---- HTTPS, logins and proxies ------------------------------------------------------------------
+
+
+@pytest.fixture(scope="module")
+def secured(page):
+    """A broker that needs HTTPS and a login. The user anna may read `orders`, and nothing else."""
+    with certificates.temporary_directory() as directory:
+        settings = certificates.Authority(directory).settings()
+        with harness.Bus(settings={**settings, "http.listener": "https://0.0.0.0:0"}) as own:
+            own.start()
+            own.busctl("user", "add", "anna", stdin="password\n")
+            own.busctl("table", "create", "orders")
+            put(own, "orders", [(b"key", b"visible")])
+            own.busctl("acl", "add", "-x", "anna", "-t", "orders", "-o", "read")
+            page.call("Security.setIgnoreCertificateErrors", ignore=True)
+            yield own
+
+
+def as_anna(page, bus, secured):
+    return visiting(page, bus, web.url(secured).replace("//", "//anna:password@"))
+
+
+def tiles(page):
+    return dict(zip(page.texts(".tile .label"), page.texts(".tile .value")))
+
+
+def test_hidden_parts(page, bus, secured):
+    """No page shows as none or as zero what the rights of its user hide."""
+    secured.busctl("queue", "create", "mail")
+    secured.busctl("produce", "mail", stdin="job\n" * 7)
+    secured.busctl("group", "reset", "audit", "mail", "--to", 0, "--execute")
+
+    with as_anna(page, bus, secured):
+        page.wait_for_text("There are no queues that you may see", "1 topic that you may see")
+        assert tiles(page)["Waiting jobs"] == tiles(page)["Consumer lag"] == "–"
+        assert "No problems" not in page.text()
+        for name, parameters, text in (
+            ("topics", {}, "only those that you may see"),
+            ("topic", {"name": "orders"}, "There are no groups that you may see"),
+            ("groups", {}, "There are no groups that you may see"),
+            ("queues", {}, "There are no queues that you may see"),
+            ("queue", {"name": "mail"}, "or the ACLs hide it"),
+            ("transactions", {}, "There are no transactional ids that you may see"),
+            ("clients", {}, "There are no clients that you may see"),
+        ):
+            page.go(name, **parameters)
+            page.wait_for_text(text)
+
+        secured.busctl("group", "reset", "audit", "orders", "--to", 0, "--execute")
+        secured.busctl("acl", "add", "-x", "anna", "-g", "*", "-o", "describe")
+        page.go("queues")
+        page.until(lambda: page.rows("queues") == [["mail", "0", *"––––––"]], "the queue")
+        page.go("queue", name="mail")
+        page.wait_for_text("Unknown: the list is incomplete", "no offsets that you may see")
+        assert set(tiles(page).values()) == {"–"} and "no dead-letter topic" not in page.text()
+        page.go("group", name="audit")
+        page.until(lambda: tiles(page).get("Lag") == "≥ 1", "a part of the lag")
+        assert tiles(page)["Partitions"] == "≥ 1"
+
+
+def test_right_granted_again(page, bus, secured):
+    """An open page repeats a denied request when the rights have changed."""
+    secured.busctl("table", "create", "prices")
+    put(secured, "prices", [(b"tea", b"3")])
+    secured.busctl("acl", "add", "-x", "anna", "-t", "prices", "-o", "describe")
+
+    with as_anna(page, bus, secured):
+        page.go("entries", topic="prices")
+        page.wait_for_text("not authorized")
+        secured.busctl("acl", "add", "-x", "anna", "-t", "prices", "-o", "read")
+        expect_entries(page, {"tea": "3"})
+
+        page.go("topic", name="prices")
+        page.wait_for_text("not authorized")
+        secured.busctl("acl", "add", "-x", "anna", "-t", "prices", "-o", "describe-configs")
+        page.until(lambda: "cleanup.policy" in column(page, "settings"), "the settings")
+
+
+def test_https(page, bus, secured):
+    """The console works with HTTPS and a password, and asks for a login when that has changed."""
+    with as_anna(page, bus, secured):
+        page.go("records", topic="orders")
+        page.wait_for_text("visible")
+        assert page.texts(".status") == ["anna"] and page.evaluate("location.protocol") == "https:"
+
+        secured.busctl("user", "passwd", "anna", stdin="another\n")
+        page.wait_for_text("Your login is no longer valid")
+        secured.busctl("user", "passwd", "anna", stdin="password\n")
+        page.evaluate("window.isOld = true")
+        page.click("[name=login]")
+        page.until(lambda: page.evaluate("!window.isOld") and "visible" in page.text(), "a login")
+
+
+def test_reverse_proxy(page, bus, tmp_path):
+    """The console works behind a reverse proxy that serves it under a path."""
+    strays = []
+
+    class Proxy(http.server.BaseHTTPRequestHandler):
+        def do_GET(self):
+            if not self.path.startswith("/ops/bus/"):
+                strays.append(self.path)
+                return self.send_error(404)
+
+            response = web.get(bus, self.path.removeprefix("/ops/bus"), headers=self.headers)
+            self.send_response_only(response.status)
+            for header in response.headers.items():
+                self.send_header(*header)
+            self.end_headers()
+            self.wfile.write(response.body)
+
+    bus.busctl("topic", "create", "proxied")
+    put(bus, "proxied", [(None, b"\xff")])
+    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), Proxy) as proxy:
+        threading.Thread(target=proxy.serve_forever, daemon=True).start()
+        with visiting(page, bus, f"http://127.0.0.1:{proxy.server_port}/ops/bus/#/topics"):
+            page.wait_for_text("proxied")
+            page.click("#topics [href$=proxied]")
+            page.wait_for_text("Browse records")
+            page.click(".actions .primary")
+            page.wait_for_text("Download")
+            assert page.download(".download", tmp_path / "proxied-0-0.bin") == b"\xff"
+        proxy.shutdown()
+    assert not strays
