@@ -21,7 +21,8 @@
 
 enum {
     SLICE_BYTES = 256 << 10,           /* read per request, unless the first batch is larger */
-    SEARCH_SLICE_BYTES = 1 << 20,      /* instead, for a search or `newest_of` */
+    SEARCH_SLICE_BYTES = 1 << 20,      /* instead, for a search */
+    NEWEST_SLICE_BYTES = 4 << 20,      /* instead, for `newest_of` */
     DECOMPRESSED_BYTES_MAX = 64 << 20, /* of one batch; the page also ends after this much */
     PAGE_BYTES = 256 << 10,            /* the page ends after the record that exceeds this */
     VALUE_BYTES_MAX = 16 << 10,        /* longer values are truncated */
@@ -395,8 +396,9 @@ add_open_txn(void *context, const struct open_txn *txn)
 static int
 read_slice(struct records_job *job, struct log *log)
 {
+    size_t slice_bytes = job->search_bytes > 0 ? SEARCH_SLICE_BYTES : SLICE_BYTES;
     struct log_read_options options = {.offset = job->next_offset,
-        .max_bytes = job->search_bytes > 0 || job->newest ? SEARCH_SLICE_BYTES : SLICE_BYTES,
+        .max_bytes = job->newest ? NEWEST_SLICE_BYTES : slice_bytes,
         .isolation = LOG_READ_VISIBLE,
         .at_least_one = true,
         .skip_empty = true};
