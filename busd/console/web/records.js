@@ -232,8 +232,8 @@ function form(query) {
   const start = chosenStart ?? given;
 
   const field = (label, control) => h("label", h("span.label", label), control);
-  const option = (value, text, chosen) =>
-    h("option", { key: value, value, selected: value === chosen }, text);
+  const option = (key, text, chosen) =>
+    h("option", { key, value: key, selected: key === chosen }, text);
   const input = (name, type, value, extra) =>
     h("input", { key: type, name, type, value, required: true, ...extra });
 
