@@ -3,6 +3,8 @@
  */
 #include "base/clock.h"
 #include "lib/fake_busd.h"
+#include "reader/decode.h"
+#include "reader/partition_reader.h"
 #include "record/builder.h"
 #include "record/codec.h"
 #include "shm/append.h"
@@ -471,6 +473,23 @@ test_aligned_values(void)
     /* Some values happen to be aligned in place. */
     CU_ASSERT(counters.copied_values > 0 && counters.copied_values < 200);
     tear_down();
+}
+
+static void
+test_copy_alignment(void)
+{
+    enum { LINE_BYTES = 64 };
+    struct partition_reader reader = {};
+    uint8_t source[LINE_BYTES + BATCH_HEADER_BYTES] = {};
+
+    for (size_t at = 0; at < LINE_BYTES; at++) {
+        const uint8_t *bytes = source + at;
+        batch_seal(source + at, BATCH_HEADER_BYTES);
+        CU_ASSERT_EQUAL(reader_copy_batch(&reader, &bytes, BATCH_HEADER_BYTES, at == 0), 0);
+        CU_ASSERT_PTR_NOT_EQUAL(bytes, source + at);
+        CU_ASSERT_EQUAL((uintptr_t)bytes % LINE_BYTES, (uintptr_t)(source + at) % LINE_BYTES);
+    }
+    buf_fini(&reader.copies);
 }
 
 static void
@@ -1154,6 +1173,7 @@ static const struct unit_case cases[] = {
     {"seeks while busd is down", test_seek_while_busd_is_down},
     {"reads across a roll while busd is down", test_roll_while_busd_is_down},
     {"reads across a roll", test_roll},
+    {"a copy of a batch keeps its place in a cache line", test_copy_alignment},
     {"survives an invalid active segment number", test_invalid_active_seq},
     {"waits until a corrupt control page is replaced", test_page_replaced},
     {"reports a deleted topic", test_deleted},
