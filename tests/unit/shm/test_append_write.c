@@ -9,12 +9,14 @@
 #include "shm/append.h"
 #include "shm/cursor.h"
 #include "shm/lock.h"
+#include "shm/window.h"
 #include "shm/zero_fill.h"
 #include "unit/fixture/write_spy.h"
 #include "unit/unit.h"
 
 #include <errno.h>
 #include <string.h>
+#include <sys/mman.h>
 #include <sys/resource.h>
 #include <unistd.h>
 
@@ -257,6 +259,109 @@ test_zero_fill_skipped(void)
     tear_down();
 }
 
+enum { STEP_BYTES = 64 * 1024, SMALL_BYTES = 1000 };
+
+/* Appends one record, and fills the remainder of the segment with 'x'. Returns the segment. */
+static struct shm_segment *
+set_up_fast_writer(uint32_t flags)
+{
+    struct append_result result;
+    set_up(flags);
+    atomic_store(&writer.control->prealloc_trigger, SEGMENT_BYTES);
+    CU_ASSERT_EQUAL(append('a', SMALL_BYTES, false, &result), APPEND_DONE);
+
+    struct shm_segment *segment = writer.segments[0];
+    segment->fast = true;
+    segment->is_on_btrfs = false;
+    memset(segment->bytes + PAGE_BYTES, 'x', SEGMENT_BYTES - PAGE_BYTES);
+    return segment;
+}
+
+/* Appends small records until the log ends after `position`. Returns their number in all. */
+static int64_t
+append_past(size_t position)
+{
+    struct append_result result;
+    struct shm_tail tail;
+    do {
+        CU_ASSERT_EQUAL_FATAL(append('a', SMALL_BYTES, false, &result), APPEND_DONE);
+        CU_ASSERT_EQUAL_FATAL(shm_partition_tail(&writer, &tail), 0);
+    } while (tail.position <= position);
+    return tail.end_offset;
+}
+
+static void
+test_steps(void)
+{
+    struct shm_window window;
+    struct shm_segment *segment = set_up_fast_writer(0);
+
+    /* Neither the first step nor the one that ends at the limit gets zeros. */
+    int64_t count = 0;
+    for (size_t step = 0; step < 4; step++) {
+        size_t end = (step + 1) * STEP_BYTES;
+        count = append_past(step * STEP_BYTES);
+        CU_ASSERT_EQUAL(segment->bytes[end - 1], step == 1 || step == 2 ? 0 : 'x');
+        CU_ASSERT(end == SEGMENT_BYTES || segment->bytes[end] == 'x');
+
+        /* The short path must not enter the next step, and no prefault may dirty it. */
+        count = append_past(end - 4 * SMALL_BYTES);
+        CU_ASSERT(shm_window_open(&writer, false, &window));
+        CU_ASSERT_EQUAL(window.end, end);
+        CU_ASSERT_EQUAL(segment->populated, end);
+    }
+
+    for (int64_t offset = 0; offset < count; offset++)
+        expect(offset, 'a', SMALL_BYTES);
+    CU_ASSERT_EQUAL(write_spy.count, 0);
+    tear_down();
+}
+
+static void
+test_no_zeros_during_preallocation(void)
+{
+    struct shm_segment *segment = set_up_fast_writer(0);
+    atomic_store(&writer.control->prealloc_trigger, STEP_BYTES / 2);
+    append_past(STEP_BYTES);
+    CU_ASSERT_EQUAL(segment->bytes[2 * STEP_BYTES - 1], 'x');
+
+    atomic_store(&writer.control->prealloc_trigger, SEGMENT_BYTES);
+    append_past(2 * STEP_BYTES);
+    CU_ASSERT_EQUAL(segment->bytes[3 * STEP_BYTES - 1], 0);
+    tear_down();
+}
+
+static void
+test_loan_reads_ahead(void)
+{
+    struct append_loan loan;
+    struct shm_segment *segment = set_up_fast_writer(0);
+    CU_ASSERT_EQUAL(segment->advice, MADV_RANDOM);
+
+    CU_ASSERT_EQUAL_FATAL(shm_loan_begin(&writer, LARGE_BYTES, in_ms(10000), &loan), APPEND_DONE);
+    CU_ASSERT_EQUAL(segment->advice, MADV_NORMAL);
+    shm_loan_abort(&writer, &loan);
+    tear_down();
+}
+
+static void
+test_reader_prefaults_only_memory(void)
+{
+    const uint8_t *bytes;
+    struct batch_header header;
+
+    for (int in_memory = 0; in_memory < 2; in_memory++) {
+        set_up_fast_writer(in_memory ? SHM_FLAG_MEMORY : 0);
+        int64_t count = append_past(2 * STEP_BYTES - 4 * SMALL_BYTES);
+        for (int64_t offset = 0; offset < count; offset++)
+            expect(offset, 'a', SMALL_BYTES);
+
+        CU_ASSERT_EQUAL(cursor_next(&cursor, &bytes, &header), CURSOR_EMPTY);
+        CU_ASSERT_EQUAL(cursor.segment->populated > 2 * STEP_BYTES, in_memory);
+        tear_down();
+    }
+}
+
 static const struct unit_case cases[] = {
     {"large batches and batches to be flushed use pwritev", test_write_paths},
     {"pwritev is not used for a topic that is not flushed", test_no_flush_no_write},
@@ -266,6 +371,11 @@ static const struct unit_case cases[] = {
     {"zero-filling preserves appended records", test_zero_fill_preserves_records},
     {"zero-filling needs the active segment, the lock and preallocated space",
         test_zero_fill_skipped},
+    {"a writer on disk creates its pages one step at a time", test_steps},
+    {"no zeros are written while busd may be extending the file",
+        test_no_zeros_during_preallocation},
+    {"a loan turns the read-ahead on again", test_loan_reads_ahead},
+    {"a reader prefaults past the tail only in memory", test_reader_prefaults_only_memory},
     {NULL, NULL},
 };
 
