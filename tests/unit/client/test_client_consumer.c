@@ -485,7 +485,7 @@ test_copy_alignment(void)
     for (size_t at = 0; at < LINE_BYTES; at++) {
         const uint8_t *bytes = source + at;
         batch_seal(source + at, BATCH_HEADER_BYTES);
-        CU_ASSERT_EQUAL(reader_copy_batch(&reader, &bytes, BATCH_HEADER_BYTES, at == 0), 0);
+        CU_ASSERT_EQUAL(reader_copy_batch(&reader, &bytes, BATCH_HEADER_BYTES, true), 0);
         CU_ASSERT_PTR_NOT_EQUAL(bytes, source + at);
         CU_ASSERT_EQUAL((uintptr_t)bytes % LINE_BYTES, (uintptr_t)(source + at) % LINE_BYTES);
     }
