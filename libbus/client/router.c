@@ -409,6 +409,14 @@ router_local_wait_ns(const struct bus *bus, int64_t usual_ms)
     return router_wait_ms(bus, max_i64(usual_ms, FORWARDED_WAIT_MS_MIN)) * NS_PER_MS;
 }
 
+int64_t
+router_brief_deadline_ns(const struct bus *bus, bool waits_once)
+{
+    if (waits_once && conn_is_overdue(bus->conn))
+        return CONN_NO_REQUEST;
+    return clock_mono_ns() + router_local_wait_ns(bus, BRIEF_WAIT_MS);
+}
+
 int
 router_call_node(struct bus *bus, int32_t node, const struct routed_call *call, int64_t deadline_ns,
     struct conn_response **response)

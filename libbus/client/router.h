@@ -110,6 +110,16 @@ int64_t router_wait_ms(const struct bus *bus, int64_t usual_ms);
  */
 int64_t router_local_wait_ns(const struct bus *bus, int64_t usual_ms);
 
+/** The bound of router_brief_deadline_ns(), and the pause after such a request has failed. */
+enum { BRIEF_WAIT_MS = 500 };
+
+/**
+ * Returns the deadline for a request to the local broker that holds up the program, as one under a
+ * writer's lock does. While busd hangs, each such request would stall the program again. So with
+ * `waits_once`, this returns CONN_NO_REQUEST while conn_is_overdue(). Thread: any. Blocks: no.
+ */
+int64_t router_brief_deadline_ns(const struct bus *bus, bool waits_once);
+
 /**
  * A flag of routed calls, beside those of conn_call(). If router_uses_network(), the call uses a
  * second connection, where it does not wait for the records that producers have queued.

@@ -37,9 +37,6 @@ struct shared_limits {
     struct writer_limits limits;
 };
 
-/** Returns the deadline for a request to the local busd that is made with the writer lock held. */
-int64_t writer_request_deadline_ns(const struct partition_writer *writer);
-
 /** Reads the limits from the control page. Builder empty, writer lock held, direct mode. */
 void writer_read_mapped_limits(struct partition_writer *writer);
 

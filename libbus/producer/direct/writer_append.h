@@ -6,6 +6,8 @@
 
 #include "producer/partition_writer.h"
 
+enum { LOCK_WAIT_MS = 20 }; /* for the append lock, before the stall is reported */
+
 /**
  * Tries once to append to the mapped log. Returns an enum append_status or a negative error. A
  * writer that did not ask for direct access gets WOULD_BLOCK until busd has sent its segment.

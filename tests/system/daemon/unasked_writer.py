@@ -2,18 +2,17 @@
 """A sole writer, or one in a container, has not requested direct access. Neither it nor its readers
 may be worse off than via busd; see docs/design/direct-writes.md."""
 
-import re
-
 import harness
 import programs
 import pytest
 import waiting
 import web
 from programs import PANEL, SENSOR, Program, define, topic
+from web import count_requests
 
 pytestmark = programs.NEEDS
 
-REATTACH_WAIT_S = 0.5  # after a failed attach; see writer_path.c
+REATTACH_WAIT_S = 0.5  # after a failed attach; see router.h
 KINDS = pytest.mark.parametrize("kind", ["sole", "trusted in a container"])
 
 
@@ -28,7 +27,7 @@ def start_writer(bus, kind, memory="4m"):
     """Returns a writer of the topic t, which has sent only to another topic so far."""
     trust = "" if kind == "sole" else f"direct = user:{SENSOR}"
     define(bus, topic(trust, memory=memory) + topic(name="shared", writers="*"))
-    writer = Program(bus, SENSOR, container=kind != "sole")
+    writer = Program(bus, SENSOR, container="container" in kind)
     writer.send("x", topic="shared")
     return writer
 
@@ -137,11 +136,6 @@ def test_busd_hangs(bus, kind, lack):
     assert writer.run("p.flush()") == 0
 
 
-def count_requests(bus, api):
-    pattern = rf'(?m)^shmbus_request_duration_seconds_count\S*api="{api}"\S* (\d+)'
-    return sum(map(int, re.findall(pattern, web.get(bus, "/metrics").text)))
-
-
 @KINDS
 def test_segment_is_late(bus, kind):
     """While busd hangs, no send waits for a segment, gives up, and requests it again: {kind}."""
@@ -158,6 +152,21 @@ def test_segment_is_late(bus, kind):
 
     assert count_requests(bus, "OpenSegment") - before <= 2  # that segment, and the next spare
     assert Program(bus, PANEL).read("12") == ["first", *map(str, range(13))]
+
+
+def test_trusted_writer_waits_once(bus):
+    """While busd hangs, a trusted writer on the host waits for only one request for a segment."""
+    writer = start_writer(bus, "trusted")
+    writer.send("first")
+    Program(bus, SENSOR).send(*["two segments on"] * 25, size=100_000)
+
+    before = count_requests(bus, "OpenSegment")
+    with bus.paused():
+        assert writer.run("p.produce('t', 'last') or p.flush(1.5)") == 1
+    assert writer.run("p.flush()") == 0
+
+    # One that times out, its repetition, and one for the spare.
+    assert count_requests(bus, "OpenSegment") - before <= 3
 
 
 def test_late_segment_is_no_full_disk(bus):
@@ -184,9 +193,10 @@ def test_lack_of_space_is_no_full_disk(bus, kind):
         assert "not delivered within delivery.timeout.ms" in writer.result()[1]
 
 
-def test_hang_after_restart(bus):
-    """If busd hangs after a restart, a sole writer waits for only one attach."""
-    writer = start_writer(bus, "sole")
+@pytest.mark.parametrize("kind", ["sole", "trusted"])
+def test_hang_after_restart(bus, kind):
+    """If busd hangs after a restart, a {kind} writer waits for only one attach."""
+    writer = start_writer(bus, kind)
     writer.send("first")
     bus.kill()
     bus.start()

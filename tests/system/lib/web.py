@@ -88,3 +88,9 @@ def get(bus, path, tls=None, **options):
         return request(connection, path, **options)
     finally:
         connection.close()
+
+
+def count_requests(bus, api):
+    """Returns how many requests of one kind busd has answered."""
+    pattern = rf'(?m)^shmbus_request_duration_seconds_count\S*api="{api}"\S* (\d+)'
+    return sum(map(int, re.findall(pattern, get(bus, "/metrics").text)))
