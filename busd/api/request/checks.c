@@ -24,6 +24,8 @@
 #include "replication/replica.h"
 #include "replication/replication.h"
 #include "security/topic_access.h"
+#include "shm/append.h"
+#include "storage/log/retention_lease.h"
 #include "text/later.h"
 
 #include <stdlib.h>
@@ -222,6 +224,20 @@ topic_with_rights(const struct api_request *r, const struct topic_image *topic)
 {
     const struct topic_image *parent = later_topic_find_parent(request_cluster(r), topic->name);
     return parent ? parent : topic;
+}
+
+int
+check_roll(const struct api_request *r, const struct topic_image *topic, struct cached_log *log,
+    struct append_batch *batch)
+{
+    int64_t active_offset, start_offset = log_start_after_roll(log->log, &active_offset);
+    int rc = r->api->check_deletion(r, topic, log->partition, start_offset);
+
+    /* Direct writers may fill the next segment before this batch gets the append lock. A second
+     * roll would delete records that were not checked, so permit only the first. */
+    if (rc == 0)
+        batch->may_roll_before = active_offset + 1;
+    return rc;
 }
 
 int

@@ -10,6 +10,7 @@
 #include "security/acl.h"
 
 struct api_request;
+struct append_batch;
 struct arena;
 struct node_info;
 struct setting_change;
@@ -53,6 +54,13 @@ bool request_has_closed_topic(const struct api_request *r);
  * message has the topic's name. Returns 0 or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED.
  */
 int check_topic_id(const struct api_request *r, const struct topic_image *topic);
+
+/**
+ * Permits one roll to a batch with `no_overwrite`. Fails with THROTTLING_QUOTA_EXCEEDED if that
+ * would delete records that a subscriber has yet to read.
+ */
+[[nodiscard]] int check_roll(const struct api_request *r, const struct topic_image *topic,
+    struct cached_log *log, struct append_batch *batch);
 
 /**
  * Checks read access. Returns 0, or -BUS_ERR_TOPIC_AUTHORIZATION_FAILED with a message that names

@@ -8,9 +8,13 @@
 
 enum { LOCK_WAIT_MS = 20 }; /* for the append lock, before the stall is reported */
 
+/** A further status of writer_append(): a subscriber has yet to make room. Sets the error text. */
+enum { APPEND_UNREAD = APPEND_IN_DOUBT + 1 };
+
 /**
- * Tries once to append to the mapped log. Returns an enum append_status or a negative error. A
- * writer that did not ask for direct access gets WOULD_BLOCK until busd has sent its segment.
+ * Tries once to append to the mapped log. Returns an enum append_status or a negative error.
+ * WOULD_BLOCK means that busd has yet to provide a segment, and THROTTLING_QUOTA_EXCEEDED that the
+ * batch needs a roll which only a Produce request can give it.
  * `has_null_key` is true if a record has no key. Writer lock held, direct mode.
  */
 int writer_append(struct partition_writer *writer, const struct append_batch *batch,

@@ -6,8 +6,9 @@ import harness
 import kafka_wire as wire
 import pytest
 import tutorial
+import web
 from generated.any_request import ABSENT
-from generated.storing import call
+from generated.storing import Rejected, call
 from program import READER, WRITER, Program, define_news
 
 pytestmark = tutorial.NEEDS
@@ -171,6 +172,65 @@ def test_order_without_idempotence(bus):
     publisher(f"q.produce('news', b'%10000d' % {KEPT}); q.flush(0)")
     publisher(f"q.produce('news', b'{KEPT + 1}'); q.flush(0.1)")
     assert subscriber(f"numbers(s, {KEPT + 2})") == list(range(KEPT + 2))
+
+
+def test_rolls_need_no_produce(bus):
+    """A direct publisher sends no batch through busd, whether it has to wait or not."""
+    bus.settings.update(web.LISTENER)
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    subscriber("s = Subscriber('news')")
+    publisher(f"{WAITING}; p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    expect_all(publisher, subscriber)
+    assert web.count_requests(bus, "OpenSegment") > SENT // 6
+    assert web.count_requests(bus, "Produce") == 0
+
+
+def test_busd_hangs_at_a_roll(bus):
+    """A publisher waits for only one request to roll, and then leaves its batch to busd."""
+    bus.settings.update(web.LISTENER)
+    bus.start()
+    publisher, subscriber = Program(bus), Program(bus)
+    publisher("p = Producer({'when.full': 'wait', 'create.topics': '256k'})")
+    publisher("for n in range(6): p.send('news', b'%10000d' % n)")
+
+    with bus.paused():
+        assert publisher("p.produce('news', b'%10000d' % 6); p.flush(1)") == 1
+    assert publisher("p.flush()") == 0
+
+    assert web.count_requests(bus, "Produce") == 1
+    subscriber("s = Consumer(); s.assign([shmbus.TopicPartition('news', 0, 0)])")
+    assert subscriber("numbers(s, 7)") == list(range(7))
+
+
+def test_large_message_beside_a_stream(bus):
+    """A message that needs a whole segment arrives, although another publisher is always first."""
+    bus.start()
+    large, small = Program(bus), Program(bus)
+    large(WAITING)
+    small(WAITING)
+    small.start("while True: publish(p, [0], 6000)")
+    harness.until(lambda: bus.partitions("news")[0]["end_offset"] > 0, "the stream")
+    large("publish(p, range(20), 64000)")
+
+
+def test_invalid_rolls(bus):
+    """Only a direct writer gets a roll, and only for a batch that the topic would accept."""
+    bus.start()
+    Program(bus)(f"{WAITING}; publish(p, range({KEPT}))")
+
+    for access, size, error in (1, 20000, 6), (2, 2**31 - 1, 10):
+        with wire.Client(bus.socket) as client:
+            version = {"layout_version": 1}
+            values = {"topic_name": "news", "access": access, "knows_solo": 1, **version}
+            log = call(client, "AttachPartition", **values)
+            values = {"topic_id": log["topic_id"], "generation": log["generation"], **version}
+            with pytest.raises(Rejected) as rejection:
+                call(client, "OpenSegment", roll_bytes=size, **values)
+            assert rejection.value.args[1] == {error}
+    assert bus.partitions("news")[0]["start_offset"] == 0
 
 
 def test_recreated_topic(bus):
