@@ -1,13 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tests share groups on one broker, in every version that busd advertises."""
 
+import random
 import time
 
 import harness
 import pytest
 
 import wire_client
-from wire_client import batches, fixture, share
+from wire_client import batches, fixture, share, txn
 from wire_client.fixture import connect, each_version, expect_equal, expect_fields
 from wire_client.plugin import with_bus
 from wire_client.share import ACCEPT, CLOSE, GAP, REJECT, RELEASE, RENEW, batch, heartbeat
@@ -325,6 +326,102 @@ def test_private_tags(bus, client):
     expect_fields(share.offsets(client, "g", "t"), {"Acquired": 1})
     expect_equal(anna.take(1), [(3, b"d", 1)])
     expect_equal(anna.take(acks=[batch(3, 3, RELEASE, DelayMs=1)]), [(3, b"d", 2)])
+
+
+def make_jobs(count, size=100):
+    """Returns different values, which compress to about half."""
+    source = random.Random(count)
+    return [source.randbytes(size // 2).hex().encode() for _ in range(count)]
+
+
+def take_as_libbus(worker, count, **values):
+    """Returns the deliveries, and the offsets of all records that came with them."""
+    rows = share.rows(worker.fetch(count, MayClaim=True, **values))
+    sent = [r[0] for row in rows for _, records in batches.read(row["Records"]) for r in records]
+    return [d for row in rows for d in share.deliveries(row)], sent
+
+
+def expect_only(worker, values, offsets, deliveries=1, **request):
+    expected = [(offset, values[offset], deliveries) for offset in offsets]
+    expect_equal(take_as_libbus(worker, len(offsets), **request), (expected, list(offsets)))
+
+
+def bytes_read(bus):
+    with open(f"/proc/{bus.busd.popen.pid}/task/{bus.busd.popen.pid}/io") as counters:
+        return int(counters.readline().split()[1])
+
+
+@with_bus("unix")
+def test_only_acquired_records(bus, client):
+    """A worker of libbus gets only its jobs of a batch, and a Kafka client the stored batch."""
+    values = make_jobs(200)
+    for name, codec in ("plain", batches.NONE), ("compressed", batches.ZSTD):
+        queue = Queue(bus, client, name)
+        queue.send(*values[:100], compression=codec)
+        queue.send(*values[100:], compression=codec)
+        with queue.worker() as anna, queue.worker() as ben, queue.worker() as kafka:
+            for offset in range(0, 90, 3):
+                expect_only(anna, values, [offset])
+                expect_only(ben, values, [offset + 1, offset + 2])
+
+            (row,) = share.rows(kafka.fetch(8))
+            ((header, _),) = batches.read(row["Records"])
+            expect_fields(header, {"Count": 100, "Attributes": codec})
+
+            expect_only(anna, values, range(98, 103))
+            retried = [3, 9, 99, 100]
+            assert anna.ack(*(batch(offset, offset, RELEASE) for offset in retried)) == 0
+            expect_only(ben, values, retried, deliveries=2)
+            expect_only(ben, values, [103])
+
+
+@with_bus("unix")
+def test_jobs_of_several_partitions(bus, client):
+    """One response has trimmed batches and whole ones, and each partition its own records."""
+    queue, values = Queue(bus, client, "t", partitions=3), make_jobs(100)
+    for partition in range(3):
+        queue.send(*values[partition:][: 20 if partition == 1 else 90], partition=partition)
+    with queue.worker() as anna:
+        taken = [[] for _ in range(3)]
+        while sum(map(len, taken)) < 200:
+            for row in share.rows(anna.fetch(35, MayClaim=True)):
+                taken[row["PartitionIndex"]] += [value for _, value, _ in share.deliveries(row)]
+        expect_equal(taken, [values[:90], values[1:21], values[2:92]])
+
+
+@with_bus("unix")
+def test_jobs_of_transactions(bus, client):
+    """The jobs of a transaction come without their batch, and without the aborted ones before."""
+    queue, values = Queue(bus, client, "t", share_isolation_level="read_committed"), make_jobs(100)
+    producer = txn.start(client, "p", txn.V2)
+    for end in producer.abort, producer.commit:
+        fields = {"ProducerId": producer.id, "ProducerEpoch": producer.epoch, "BaseSequence": 0}
+        records = [(fixture.NOW, None, value, []) for value in values]
+        built = batches.build(records, Attributes=txn.TRANSACTIONAL, **fields)
+        data = [{"Name": "t", "PartitionData": [{"Index": 0, "Records": built}]}]
+        assert producer.request("Produce", Acks=-1, TimeoutMs=60000, TopicData=data) == end() == 0
+    with queue.worker() as anna:
+        for offset in 101, 102:
+            expect_only(anna, dict(enumerate(values, 101)), [offset])
+
+
+@with_bus("unix", **{"log.segment.bytes": 8 << 20})
+def test_batch_is_read_once(bus, client):
+    """busd does not read a batch again for each job, and sends one that is too large as it is."""
+    queue, values = Queue(bus, client, "t"), make_jobs(500, 1000)
+    queue.send(*values)
+    with queue.worker() as anna:
+        before = bytes_read(bus)
+        for offset in range(200):
+            expect_only(anna, values, [offset])
+        # busd also verifies the batch once a second, which this allows for.
+        assert bytes_read(bus) - before < 100 * 500 * 1000
+
+    queue, values = Queue(bus, client, "large"), [*values[:9], bytes(5 << 20)]
+    queue.send(*values, compression=batches.ZSTD)
+    with queue.worker() as anna:
+        for offset in range(2):
+            expect_equal(take_as_libbus(anna, 1), ([(offset, values[offset], 1)], [*range(10)]))
 
 
 # ---- failures -----------------------------------------------------------------------------------

@@ -833,6 +833,20 @@ def test_leaders_take_turns(brokers):
         worker.finish(jobs)
 
 
+def test_remote_worker_in_large_batches(brokers):
+    """A worker on another host takes single jobs and retries from large batches."""
+    with Queue(brokers.node(1), options=["-p", 1]) as queue:
+        values = [os.urandom(50).hex() for _ in range(200)]
+        queue.send(values[:100], "-X", "linger.ms=60000")
+        queue.send(values[100:], "-X", "linger.ms=60000", "-X", "compression.type=zstd")
+        worker = queue.worker(UNLIMITED, via=brokers.others(brokers.leader(queue.name))[0])
+        jobs = worker.take(10, at_once=1) + worker.take(190, at_once=19)
+        assert summary(jobs) == [(value, 1) for value in values]
+        worker.ack(old := jobs[5::47], RELEASE)
+        assert worker.call("commit") == "OK"
+        assert summary(worker.take(len(old))) == [(job.value, 2) for job in old]
+
+
 def test_poll_without_timeout_tries_all_leaders(brokers):
     """A poll with a timeout of 0 finds a waiting job, whichever leader has it."""
     with Queue(brokers.node(1), options=["-p", 3]) as queue:
