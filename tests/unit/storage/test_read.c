@@ -195,6 +195,30 @@ test_truncated_file(void)
     fixture_fini(&fixture);
 }
 
+/* As a worker does that takes one job at a time. */
+static void
+test_offsets_of_one_batch(void)
+{
+    enum { RECORDS = 100, HEADER_READ_BYTES = 512 };
+    set_up();
+    CU_ASSERT_EQUAL(fixture_append(&fixture, RECORDS, VALUE_BYTES, 1), BATCHES);
+    append(1);
+
+    for (int i = 0; i < RECORDS; i++) {
+        struct log_read_options options = {.offset = BATCHES + i, .at_least_one = true};
+        struct log_slice slice;
+        fixture_disk.bytes_read = 0;
+        CU_ASSERT_EQUAL(log_read(fixture.log, &options, &slice), LOG_READ_OK);
+        CU_ASSERT_EQUAL(slice.position, BATCHES * size);
+        CU_ASSERT_EQUAL(slice.next_offset, BATCHES + RECORDS);
+        CU_ASSERT(i == 0 || fixture_disk.bytes_read <= HEADER_READ_BYTES);
+        log_slice_release(&slice);
+    }
+
+    expect_slice(read_options(BATCHES - 1, size), BATCHES);
+    fixture_fini(&fixture);
+}
+
 static const struct unit_case cases[] = {
     {"a read to the end of the log needs no index", test_to_the_end},
     {"a slice ends at the end of a closed segment", test_closed_segment},
@@ -203,6 +227,7 @@ static const struct unit_case cases[] = {
     {"unverified batches are never skipped", test_unverified},
     {"a wrong index is not trusted", test_wrong_index},
     {"a slice does not extend past the end of a truncated file", test_truncated_file},
+    {"the other offsets of a batch need no index", test_offsets_of_one_batch},
     {NULL, NULL},
 };
 
