@@ -66,7 +66,8 @@ fetch_request_new(const struct reader_context *context, bool is_long_poll)
         .max_bytes = max_bytes > 0 ? (int32_t)max_bytes : 1, /* with 0, busd would not wait */
         .isolation_level = (int8_t)reader_isolation_level(context),
         .session_epoch = -1,
-        .rack_id = ""};
+        .rack_id = "",
+        .skips_gap = context->settings->auto_offset_reset == SETTING_RESET_EARLIEST};
 }
 
 void
@@ -226,6 +227,12 @@ read_entry(struct fetch_state *fetch, int32_t partition, const struct reader_con
                      ? entry->high_watermark
                      : entry->last_stable_offset;
     fetch->high_watermark = entry->high_watermark;
+
+    /* The old epoch may have ended within the gap, which the leader would take for a truncation. */
+    if (entry->gap_end_offset > fetch->offset) {
+        fetch->offset = fetch->gap_end = entry->gap_end_offset;
+        fetch->epoch = -1;
+    }
 
     if (!entry->diverging_epoch || entry->diverging_epoch->end_offset < 0)
         return fetch_state_store(fetch, entry);

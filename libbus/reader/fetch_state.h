@@ -39,6 +39,7 @@ struct fetch_state {
     int64_t offset;         /* where the next request starts: the end of `batches` */
     int32_t epoch;          /* of the batch before `offset`, or -1 */
     int64_t high_watermark; /* of the last response */
+    int64_t gap_end;        /* if not 0, the reader must skip to this offset before `batches` */
 
     uint64_t request_id;                  /* the last request that included the partition, or 0 */
     int32_t topic_index, partition_index; /* its place in that request */
@@ -50,6 +51,13 @@ struct fetch_state {
     int error;                   /* negative if FETCH_FAILED, and otherwise 0 */
     struct epoch_end divergence; /* if FETCH_DIVERGED */
 };
+
+/** Returns true if a response has brought batches or a gap that the reader has yet to pass. */
+static inline bool
+fetch_state_has_unread(const struct fetch_state *fetch)
+{
+    return fetch->batches || fetch->gap_end > 0;
+}
 
 /** Returns a request without partitions, which waits for seconds or only briefly. */
 struct fetch_request fetch_request_new(const struct reader_context *context, bool is_long_poll);

@@ -140,6 +140,20 @@ begin_search(struct feed_partition *p)
     search_from(p, p->goal - 1);
 }
 
+/*
+ * Handles the deleted offsets that the leader has skipped, if any. A later record supersedes them.
+ * Without one, the latest value may be lost, and the reader must report that by a reset.
+ */
+static void
+pass_gap(struct fetch_state *next)
+{
+    if (next->gap_end > 0 && next->status == FETCH_ACTIVE && !has_record(*next)) {
+        fetch_state_drop_batches(next);
+        fetch_state_fail(next, -BUS_ERR_OFFSET_OUT_OF_RANGE);
+    }
+    next->gap_end = 0;
+}
+
 /* Continues with the response in `p->next`. Returns true if the reader has new batches. */
 static bool
 advance_search(struct feed_partition *p)
@@ -301,6 +315,7 @@ handle_response(struct latest_feed *feed)
         has_news |= p->known_end < 0; /* its first response may end a stall */
         fetch_state_receive(
             &p->next, p->index, feed->context, feed->response->message, &p->known_end);
+        pass_gap(&p->next);
         if (p->next.batches) {
             p->served_round = feed->round;
             feed->is_quiet = false;

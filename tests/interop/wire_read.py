@@ -381,6 +381,27 @@ def delete_first_two(client):
     expect_fields(response["Topics"][0]["Partitions"][0], {"LowWatermark": 2, "ErrorCode": 0})
 
 
+@with_bus()
+def test_skips_gap(client):
+    """With libbus's tag, a Fetch before the start of the log continues there, and names the gap."""
+    topic_id = fixture.create(client, "t")
+    fill(client, "t", 2)
+    delete_first_two(client)
+
+    def fetch_from(offset, **values):
+        return fetch(client, "t", topic_id, offset=offset, **values)
+
+    for row in fetch_from(0), fetch_from(-1, SkipsGap=True), fetch_from(5, SkipsGap=True):
+        expect_fields(row, {"ErrorCode": 1})
+    assert "GapEndOffset" not in fetch_from(2, SkipsGap=True)
+    row = fetch_from(0, SkipsGap=True)
+    if client.transport == "tcp":
+        expect_fields(row, {"ErrorCode": 1})
+    else:
+        expect_fields(row, {"ErrorCode": 0, "GapEndOffset": 2})
+        expect_equal([records for _, records in batches.read(row["Records"])], [records_at(2)])
+
+
 # ---- OffsetForLeaderEpoch -----------------------------------------------------------------------
 
 

@@ -3,6 +3,7 @@
 elsewhere, fail-overs, truncation, and a group with members on all brokers."""
 
 import pathlib
+import re
 import signal
 import struct
 
@@ -12,11 +13,13 @@ import group_member
 import harness
 import kafka_wire
 import pytest
+import web
 import wire_member
 from group_member import Member, mirror, poll_until, poll_until_error, send
 
 SETTINGS = {
     **group_member.SETTINGS,
+    **web.LISTENER,
     "leader.imbalance.check.interval.ms": 0,
     "socket.mode": "0666",
 }
@@ -159,6 +162,55 @@ def test_fetching_consumer_reports_reset(brokers):
     assert member.do("poll -1") == ["reset cut 0 1 4", "read cut 0 4"]
     assert "cut-0: fetching from the leader: the local broker has no" in member.process.err()
     member.end()
+
+
+def rejected_fetches(broker):
+    pattern = r'(?m)^shmbus_request_errors_total\S*"Fetch"\S*"OFFSET_OUT_OF_RANGE"\S* (\d+)'
+    return sum(map(int, re.findall(pattern, web.get(broker, "/metrics").text)))
+
+
+def test_overtaken_consumer(brokers):
+    """An overtaken consumer gets the oldest record in the same response, so that a fast writer
+    cannot starve it. With auto.offset.reset=none or latest, the leader leaves the reset to it."""
+    leader, _, (other, _) = create(brokers, "passed", 1)
+
+    def delete_before(offset):
+        leader.busctl("topic", "delete-records", "-y", "--before", "offset", offset, "passed")
+
+    send(leader, "passed", 10)
+    delete_before(4)
+    before = rejected_fetches(leader)
+    member = assigned(other, "passed", offset=1)
+    expect_offsets(range(4, 10), member)
+    viewer = assigned(other, "passed", "consume.mode=latest", offset=1)
+    expect_offsets([9], viewer)
+    assert member.counters()["skipped_records"] == 3 and rejected_fetches(leader) == before
+    viewer.end()
+
+    strict = assigned(other, "passed", "auto.offset.reset=none", offset=4)
+    strict.do("seek passed 0 1")
+    poll_until_error(strict, "OFFSET_OUT_OF_RANGE")
+    assert strict.offset("position passed 0") == 1 and rejected_fetches(leader) > before
+    newest = assigned(other, "passed", "auto.offset.reset=latest", offset=1)
+    poll_until(lambda: newest.offset("position passed 0") == 10, newest)
+    assert not newest.read
+
+    # No record follows this gap, and the epoch of the consumer's last record ends within it.
+    member.do("pause passed 0")
+    leader.kill()
+    leader.start()
+    brokers.wait_healthy()
+    send(leader, "passed", 5)
+    delete_before(15)
+    member.do("resume passed 0")
+    poll_until(lambda: member.offset("position passed 0") == 15, member)
+    viewer = assigned(other, "passed", "consume.mode=latest", offset=1)
+    poll_until(lambda: viewer.counters()["offset_resets"] == 1, viewer)
+    send(leader, "passed", 1)
+    expect_offsets([15], member, viewer)
+    counters = member.counters()
+    assert (counters["offset_resets"], counters["skipped_records"]) == (2, 8)
+    end(member, strict, newest, viewer)
 
 
 def test_killed_members(brokers):
