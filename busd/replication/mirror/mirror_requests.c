@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The leader's side of mirrors. A request is a long poll for one partition, replicated or not, and
  * gets what a consumer's Fetch would get. The leader keeps no state between requests.
+ *
+ * A request goes on getting responses until they have brought its StreamBytes, or WAIT_MS have
+ * passed. So a record rarely waits for a request, and a mirror that ends need not cancel anything.
  */
 #include "replication/mirror/mirror_requests.h"
 
@@ -80,11 +83,11 @@ check_position(struct log *log, const struct peer_mirror_fetch *fetch)
     return rc;
 }
 
-/* Copies the next batches below the high watermark to `records`. Returns 0 or an error. */
+/* Copies the next batches below the high watermark, and passes them. Returns 0 or an error. */
 static int
-read_records(const struct mirror_request *request, struct buf *records)
+read_records(struct mirror_request *request, struct buf *records)
 {
-    const struct peer_mirror_fetch *fetch = &request->fetch;
+    struct peer_mirror_fetch *fetch = &request->fetch;
     size_t batch_max = fetch->max_batch_bytes > 0 ? (size_t)fetch->max_batch_bytes : 0;
     size_t turn_bytes =
         transport_turn_bytes(request->owner->transport, request->connection, RESPONSE_BYTES_MAX);
@@ -97,6 +100,8 @@ read_records(const struct mirror_request *request, struct buf *records)
     int rc = log_read(request->log->log, &options, &slice);
     if (rc == 0)
         rc = slice.bytes > batch_max ? -BUS_ERR_MESSAGE_TOO_LARGE : log_slice_copy(&slice, records);
+    if (rc == 0)
+        fetch->offset = slice.next_offset;
     log_slice_release(&slice);
     return rc;
 }
@@ -110,7 +115,33 @@ response_to(const struct peer_mirror_fetch *fetch, int rc)
         .error_code = rc < 0 ? err_to_wire(rc) : 0};
 }
 
-/* The task of a request: responds and frees it, or waits for records or for the connection. */
+/* Sends a response, and frees the request unless it gets further ones. */
+static void
+respond(struct mirror_request *request, int rc, const struct buf *records,
+    const struct log_bounds *bounds)
+{
+    struct replication *r = request->owner;
+    struct peer_mirror_data data = response_to(&request->fetch, rc);
+    data.start_offset = bounds->start_offset;
+    data.end_offset = bounds->visible_offset;
+    if (rc == 0) {
+        data.records = (struct bytes){records->data, (int32_t)records->length};
+        data.continues = data.records.len < request->fetch.stream_bytes &&
+                         replication_now_ms(r) < request->expires_ms;
+    }
+    transport_send(r->transport, request->connection, PEER_MIRROR_DATA, &data);
+    if (!data.continues) {
+        free_request(request);
+        return;
+    }
+
+    /* The mirror now has this leader's history, which must still reach the offset next time. */
+    request->fetch.last_epoch = bounds->leader_epoch;
+    request->fetch.stream_bytes -= data.records.len;
+    task_wake(&request->task);
+}
+
+/* The task of a request: responds, or waits for records or for the connection. */
 static void
 run_request(void *context)
 {
@@ -140,13 +171,7 @@ run_request(void *context)
         /* Without a watch, a direct writer's append wakes no waiter, so the log must be polled. */
         task_set_deadline(&request->task, is_watched ? request->expires_ms : now_ms + POLL_MS);
     } else {
-        struct peer_mirror_data data = response_to(&request->fetch, rc);
-        data.start_offset = bounds.start_offset;
-        data.end_offset = bounds.visible_offset;
-        if (rc == 0)
-            data.records = (struct bytes){records.data, (int32_t)records.length};
-        transport_send(r->transport, request->connection, PEER_MIRROR_DATA, &data);
-        free_request(request);
+        respond(request, rc, &records, &bounds);
     }
     buf_fini(&records);
 }

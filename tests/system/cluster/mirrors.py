@@ -69,7 +69,7 @@ def end(broker, *members):
 
 
 def test_one_transfer():
-    """Ten consumers cost one transfer."""
+    """Ten consumers cost one transfer, and the leader needs no request for each record."""
     with cluster.Cluster(2, hosts=True, settings=SETTINGS) as (leader, other):
         create(leader, other, "shared")
         members = [assigned(other, "shared") for _ in range(10)]
@@ -80,6 +80,18 @@ def test_one_transfer():
         expect(count + 6, *members)
         assert 600000 < other.received_bytes() - before < 2 * 600000
         assert [member.counters()["broker_records"] for member in members] == fetched
+
+        # An attempt fails if the request happens to expire meanwhile.
+        def sends_to_stopped_broker():
+            mirror(leader, "shared", members[0])
+            with other.paused():
+                before = other.received_bytes()
+                for _ in range(3):
+                    send_large(leader, "shared", 1, 15000)
+                return other.received_bytes() - before > 2 * 15000
+
+        harness.until(sends_to_stopped_broker, "several responses to one request")
+        expect(mirror(leader, "shared", members[0]), members[0])
 
 
 @pytest.fixture(scope="module")
