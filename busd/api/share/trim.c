@@ -19,9 +19,9 @@
 #include <string.h>
 
 enum {
-    SLICE_BYTES_MIN = 1 << 10, /* a smaller slice fits into one packet anyway */
-    LOAD_BYTES_MAX = 4 << 20,  /* of a batch's records; a response that has loaded more stops */
-    CACHE_BYTES_MAX = 16 << 20,
+    SLICE_BYTES_MIN = 1 << 10,  /* a smaller slice fits into one packet anyway */
+    LOAD_BYTES_MAX = 4 << 20,   /* of a batch's records; a response that has loaded more stops */
+    CACHE_BYTES_MAX = 16 << 20, /* besides the newest batch */
     CACHE_BATCHES_MAX = 256,
 };
 
@@ -115,8 +115,8 @@ get_batch(struct trim *trim, const uint8_t *raw, const struct batch_header *head
     /* A batch that cannot be decoded is kept too, so that its next job does not try again. */
     bool is_valid = load_records(batch, header, fd, position);
     trim->loaded_bytes += is_valid ? batch->bytes.length : LOAD_BYTES_MAX;
-    DL_PREPEND(api->cached_batches, batch);
     shrink_cache(api, CACHE_BATCHES_MAX);
+    DL_PREPEND(api->cached_batches, batch);
     return batch;
 }
 
