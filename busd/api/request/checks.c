@@ -636,9 +636,11 @@ request_get_readable_log(struct api_request *r, const struct topic_image *topic,
     struct cached_log **log)
 {
     *log = log_cache_find(r->api->deps.cache, topic->id.b, partition);
-    if (*log && (*log)->replica && replica_is_readable(*log))
-        return 0;
-    return request_get_log(r, topic, partition, log);
+    if (!*log || !(*log)->replica || !replica_is_readable(*log))
+        return request_get_log(r, topic, partition, log);
+
+    replica_on_read(*log);
+    return 0;
 }
 
 const struct node_info *

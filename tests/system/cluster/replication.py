@@ -3,9 +3,11 @@
 """Replication on three brokers: the ISR, the high watermark, fail-over, truncation and handover.
 The client speaks Kafka's protocol to one broker at a time, and retries only if a case says so."""
 
+import collections
 import contextlib
 import json
 import pathlib
+import re
 import select
 import signal
 import sys
@@ -15,6 +17,7 @@ import cluster
 import cluster_load
 import harness
 import pytest
+import waiting
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "interop"))
 from wire_client import batches, connection, fixture  # noqa: E402
@@ -161,6 +164,51 @@ def test_replicas_are_equal(brokers):
         values = ["x" * 700_000] + [str(i) for i in range(2000)]  # more than one message holds
         a.busctl("produce", "--acks", "1", t.name, stdin="\n".join(values))
         t.wait_stored(brokers, ["once"] + values)
+
+
+def received_segments(follower, leader):
+    """Returns the TCP segments with data on each connection that the follower has dialed."""
+    table = follower.run("ss", "-HOtinp", "dst", f"{leader.address}:{cluster.PORT}").stdout
+    row = rf"(\S+) +\S+ +users:.*pid={follower.busd.popen.pid},.* data_segs_in:(\d+)"
+    return collections.Counter({address: int(n) for address, n in re.findall(row, table)})
+
+
+@pytest.mark.needs("ss")
+def test_watermark_only_for_readers(brokers):
+    """Only a follower that needs each high watermark gets a message for that alone."""
+    a, b, c = ordered(brokers)
+    writes, sweep_s = 100, 0.05
+
+    def expect_watermarks(topic, eager, after_write=lambda: None):
+        start, before = time.monotonic(), [received_segments(f, a) for f in (b, c)]
+        for _ in range(writes):
+            topic.produce(a, batch(b"v"))
+            after_write()
+
+        for follower, old in zip((b, c), before):
+            extra = max((received_segments(follower, a) - old).values()) - writes
+            sweeps = (time.monotonic() - start) / sweep_s
+            assert extra > writes / 2 if follower in eager else extra < sweeps + 10, follower
+
+    with Topic(brokers, "lazy", [a, b, c], flush_on_ack="false") as t:
+        t.produce(a, batch(b"first"))
+        t.wait(a, isr=[a, b, c])
+        harness.until(lambda: t.fetch(b)["HighWatermark"] == 1, "the follower to serve")
+        harness.until(lambda: t.fetch(c)["HighWatermark"] == 1, "the follower to serve")
+        consumer = b.spawn(
+            [b.program("busctl"), "--socket", b.socket, "consume", "-o", "0", t.name], "consume"
+        )
+        consumer.until(lambda _: "first" in consumer.out(), "the first record")
+
+        waiting.let_time_pass(2.1)  # a Fetch counts as a reader for two seconds
+        expect_watermarks(t, [b])
+        expect_watermarks(t, [b, c], lambda: t.fetch(c))
+        consumer.kill()
+
+    # Without the leader, this ISR could not raise the high watermark.
+    with Topic(brokers, "strict", [a, b, c], flush_on_ack="false", min_insync_replicas=3) as t:
+        t.produce(a, batch(b"first"))
+        expect_watermarks(t, [b, c])
 
 
 def test_stopped_follower(brokers):
