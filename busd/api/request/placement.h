@@ -31,6 +31,13 @@ int32_t placement_default_factor(const struct api_request *r);
  */
 int placement_choose(const struct api_request *r, int16_t factor, struct metadata_record *record);
 
+/**
+ * Makes the client's broker the preferred leader of a new topic with one partition, unless its
+ * replicas are chosen already or that broker is unfit. Returns 0 or NO_MEMORY.
+ */
+[[nodiscard]] int placement_prefer_host(
+    const struct api_request *r, struct metadata_record *record);
+
 /** Keeps new partitions with the first one, in the cases in which placement_choose() does so. */
 void placement_extend(
     const struct api_request *r, const struct topic_image *topic, struct metadata_record *record);

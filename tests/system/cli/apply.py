@@ -691,6 +691,11 @@ def test_boot_loses_busd(bus):
     os.close(output)
 
 
+def leaders(broker, service):
+    """Returns the preferred leaders of a service's topics."""
+    return {broker.partitions(service + suffix)[0]["replicas"][0] for suffix in ("", ".replies")}
+
+
 def test_cluster():
     """In a cluster, --boot applies nothing, and a run without a quorum fails before any change."""
     with cluster.Cluster() as brokers:
@@ -705,6 +710,18 @@ def test_cluster():
         harness.until(lambda: apply(c, text, "--dry-run").stdout == "", "the changes on broker 3")
         assert changes(c, text) == []
         assert {each["replicas"] for each in b.json("topic", "list")} == {3}
+
+        # Each service has one leader: any broker after `apply`, or else that of its first server.
+        applied = "lift", "ramp", "gate"
+        changes(b, "".join(f"[service {name}]\nservers = user:1\n" for name in applied))
+        for name in "arm", "leg":
+            server = c.spawn(
+                [c.program("busctl"), "--socket", c.socket, "reply", name, "--", "cat"], name
+            )
+            server.wait_for_line("serving")
+            assert server.stop() == 0 and leaders(c, name) == {c.node}
+        placed = [leaders(b, name) for name in applied]
+        assert all(len(nodes) == 1 for nodes in placed) and len(set.union(*placed)) > 1, placed
 
         # A reload changes nothing either, but fails while the bus differs from the files.
         assert apply(b, "[service door]\nservers = user:1", "--reload").returncode == 0

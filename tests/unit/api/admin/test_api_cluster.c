@@ -123,6 +123,74 @@ test_unreplicated(void)
     api_fixture_fini(&f);
 }
 
+/** Creates a topic as the first server of a service does. Returns the error code. */
+static int16_t
+create_as_server(const char *name, int16_t factor)
+{
+    struct create_topics_request_topic topic = {
+        .name = name, .num_partitions = 1, .replication_factor = factor};
+    struct create_topics_request request = {
+        .topics = &topic, .topics_count = 1, .prefers_host = true};
+    struct create_topics_response *response =
+        api_fixture_call(&f, 0, API_CREATE_TOPICS, 7, &request);
+    return response->topics[0].error_code;
+}
+
+static bool
+have_same_replicas(const char *a, const char *b)
+{
+    const struct partition_info *p = &find(a)->partitions[0], *q = &find(b)->partitions[0];
+    return p->replica_count == q->replica_count &&
+           memcmp(p->replicas, q->replicas, (size_t)p->replica_count * sizeof *p->replicas) == 0;
+}
+
+static void
+test_services(void)
+{
+    /* The topics of three services, in the order of their creation. */
+    static const char *const names[3][3] = {{"a.replies", "a.replies.anna", "a"},
+        {"b.replies", "b", "b.replies.anna"}, {"c", "c.replies", "c.replies.anna"}};
+    set_up();
+
+    for (int service = 0; service < 3; service++) {
+        for (int i = 0; i < 3; i++) {
+            CU_ASSERT_EQUAL(create(names[service][i], 1, 3, false)->error_code, 0);
+            CU_ASSERT(have_same_replicas(names[service][i], names[service][0]));
+        }
+    }
+    for (int32_t n = HERE; n <= THIRD; n++)
+        CU_ASSERT_EQUAL(count_led_by("a", n) + count_led_by("b", n) + count_led_by("c", n), 1);
+
+    /* Several partitions are still spread, and another factor is still obeyed. */
+    CU_ASSERT_EQUAL(create("wide.replies", 1, 3, false)->error_code, 0);
+    CU_ASSERT_EQUAL(create("wide", 3, 3, false)->error_code, 0);
+    CU_ASSERT_EQUAL(count_led_by("wide", HERE), 1);
+    CU_ASSERT_EQUAL(create("a.replies.bert", 1, 2, false)->replication_factor, 2);
+    api_fixture_fini(&f);
+}
+
+static void
+test_server_host(void)
+{
+    set_up();
+
+    CU_ASSERT_EQUAL(create_as_server("a.replies", 3), 0);
+    CU_ASSERT_EQUAL(create_as_server("b.replies", 3), 0);
+    CU_ASSERT_EQUAL(count_led_by("a.replies", HERE) + count_led_by("b.replies", HERE), 2);
+    CU_ASSERT_EQUAL(find("b.replies")->partitions[0].replica_count, 3);
+    CU_ASSERT_EQUAL(create_as_server("c.replies", 4), BUS_ERR_INVALID_REPLICATION_FACTOR);
+
+    /* A common leader counts for more than the server's host. */
+    CU_ASSERT_EQUAL(create_on("d.replies", (int32_t[]){THIRD, HERE}, 2), 0);
+    CU_ASSERT_EQUAL(create_as_server("d", 2), 0);
+    CU_ASSERT(have_same_replicas("d", "d.replies"));
+
+    fence(HERE);
+    CU_ASSERT_EQUAL(create_as_server("e.replies", 2), 0);
+    CU_ASSERT_FALSE(image_has_local_replica(&f.controller.image, find("e.replies")->partitions));
+    api_fixture_fini(&f);
+}
+
 static void
 test_assignments(void)
 {
@@ -448,6 +516,8 @@ test_reassignments(void)
 static const struct unit_case cases[] = {
     {"spreads three replicas by default, and rejects more replicas than brokers", test_factor},
     {"keeps a local client's unreplicated topic on this broker", test_unreplicated},
+    {"gives a service's topics the same replicas, and spreads the services", test_services},
+    {"lets a server's broker lead its service, if that broker is fit", test_server_host},
     {"follows and validates replica assignments", test_assignments},
     {"of two racing requests, the later gets the outcome of its record", test_races},
     {"applies earlier changes before it looks at a request", test_catches_up},
