@@ -180,15 +180,20 @@ def test_watermark_only_for_readers(brokers):
     writes, sweep_s = 100, 0.05
 
     def expect_watermarks(topic, eager, after_write=lambda: None):
-        start, before = time.monotonic(), [received_segments(f, a) for f in (b, c)]
-        for _ in range(writes):
-            topic.produce(a, batch(b"v"))
-            after_write()
+        before = [received_segments(follower, a) for follower in (b, c)]
+        with connection.Client(a.socket) as client:
+            start = time.monotonic()
+            for _ in range(writes):
+                assert fixture.produce(client, topic.name, batch(b"v"), acks=-1)["ErrorCode"] == 0
+                after_write()
+            sweeps = (time.monotonic() - start) / sweep_s  # each may send the watermark
 
         for follower, old in zip((b, c), before):
             extra = max((received_segments(follower, a) - old).values()) - writes
-            sweeps = (time.monotonic() - start) / sweep_s
-            assert extra > writes / 2 if follower in eager else extra < sweeps + 10, follower
+            if follower in eager:
+                assert extra > writes / 2, follower
+            else:
+                assert extra < sweeps + 10, follower
 
     with Topic(brokers, "lazy", [a, b, c], flush_on_ack="false") as t:
         t.produce(a, batch(b"first"))
