@@ -73,6 +73,24 @@ def test_paths(bus):
     assert all(line.count("path-0") == 1 for line in lines), lines
 
 
+def test_shared_requests(bus):
+    """More than four threads share requests, and each gets its own result, offset and time."""
+    run(bus, "shared_requests")
+
+
+def test_shared_timeout(bus):
+    """While busd hangs, each of many threads gets its timeout."""
+    command = [PROGRAM, "shared_timeout"]
+    client = bus.spawn(command, "threads", env=environment(bus), stdin=subprocess.PIPE)
+    client.wait_for_line("^ready")
+    with bus.paused():
+        client.popen.stdin.write(b"\n")
+        client.popen.stdin.flush()
+        client.wait_for_line("^failed")
+    client.popen.stdin.close()
+    assert client.wait() == 0, client.tail()
+
+
 def test_restart(bus):
     """bus_open() waits for busd, and an outage is logged."""
     assert bus.stop() == 0
