@@ -46,6 +46,7 @@ struct saved_result {
 struct in_flight {
     uint64_t secret[2];
     uint8_t channel;
+    bool shares_channel; /* the reply to another requester was read on it */
     int64_t last_id;
     struct pending *by_id;   /* owned; a hash table: the sentinel, then the oldest first */
     struct pending sentinel; /* id 0; an empty table would be freed, after almost every request */

@@ -214,3 +214,21 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
     if (atomic_load_explicit(&control->state, memory_order_seq_cst) != SHM_STATE_OPEN)
         atomic_fetch_or_explicit(&slot->published, SHM_SEALED, memory_order_seq_cst);
 }
+
+/* An older busd does not write the word, so its upper half says to which segment it belongs. */
+void
+shm_slot_set_file(struct shm_control *control, int64_t seq, int64_t file_id)
+{
+    uint64_t word = file_id <= UINT32_MAX ? (uint64_t)seq << 32 | (uint64_t)file_id : 0;
+    /* Relaxed: shm_slot_prepare() publishes it. */
+    atomic_store_explicit(&control->slots[seq % SHM_SLOTS].file, word, memory_order_relaxed);
+}
+
+uint32_t
+shm_slot_file(const struct shm_control *control, int64_t seq)
+{
+    /* Relaxed: pairs with shm_slot_set_file(), and publishes no other data. */
+    uint64_t word =
+        atomic_load_explicit(&control->slots[(uint64_t)seq % SHM_SLOTS].file, memory_order_relaxed);
+    return word >> 32 == (uint32_t)seq ? (uint32_t)word : 0;
+}

@@ -8,7 +8,8 @@
  *
  * busd pins a descriptor before it passes it on. It removes a segment from the log and unlinks its
  * name before it looks for pins. A program that opens the file itself must therefore pin it first,
- * and then check that it still has that name. tests/model/recycle.pml checks the protocol.
+ * and then check that it still has that name, or that the segment is not closed yet.
+ * tests/model/recycle.pml checks the protocol.
  */
 #ifndef SHM_PIN_H
 #define SHM_PIN_H

@@ -916,6 +916,128 @@ missed_wakeup(void)
     CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
 }
 
+/* ---- many requesters ------------------------------------------------------------------------- */
+
+enum { CROWD = 40 };
+
+/* Opens a requester that stands for a crowd. It has another channel than `requester`. */
+static struct bus_requester *
+open_crowd(void)
+{
+    struct bus_requester *crowd = nullptr;
+    do {
+        bus_requester_close(&crowd);
+        CHECK_EQUAL(bus_requester_open(client, service, nullptr, &crowd), 0);
+    } while (crowd->table.channel == requester->table.channel);
+
+    map_replies(requester);
+    map_replies(crowd);
+    return crowd;
+}
+
+static void
+set_channel(struct bus_requester *of, uint8_t channel)
+{
+    pthread_mutex_lock(&of->poll_lock);
+    of->table.channel = of->consumer->wait.channel = channel;
+    pthread_mutex_unlock(&of->poll_lock);
+}
+
+/* Makes each call on another channel, as `count` requesters would. */
+static void
+call_often(struct bus_requester *from, int count, const struct bus_message *reply)
+{
+    for (int i = 0; i < count; i++) {
+        set_channel(from, (uint8_t)(requester->table.channel + 1 + i));
+        call_once(from, reply);
+    }
+}
+
+static void
+passed_replies(void)
+{
+    struct bus_requester *crowd = open_crowd();
+    for (int i = 0; i < CROWD; i++) {
+        call_often(crowd, CROWD, &hello);
+        call_once(requester, &hello);
+    }
+
+    struct bus_consumer_counters counters;
+    bus_consumer_get_counters(requester->consumer, &counters);
+    if (counters.direct_records > CROWD * CROWD / 2)
+        errx(
+            1, "a requester has read %d replies for %d calls", (int)counters.direct_records, CROWD);
+
+    /* Marks with wrong ends are ignored. */
+    struct bus_producer *producer;
+    struct bus_topic *topic;
+    CHECK_EQUAL(bus_producer_open(server, nullptr, &producer), 0);
+    CHECK_EQUAL(bus_producer_topic(producer, requester->reply_topic, &topic), 0);
+    CHECK_EQUAL(bus_send(topic, &hello, nullptr), 0);
+    struct shm_control *control = topic_writer(topic, 0)->attachment.mapping.control;
+
+    for (int bit = 32; bit < 64; bit++) {
+        call_once(requester, &hello);
+        call_often(crowd, 4, &hello);
+        for (int i = 0; i < SHM_MARKS; i++)
+            control->channel_marks[i] ^= UINT64_C(1) << bit;
+    }
+    call_once(requester, &hello);
+
+    CHECK_EQUAL(bus_producer_close(&producer, WAIT_MS), 0);
+    bus_requester_close(&crowd);
+}
+
+static void
+shared_channel(void)
+{
+    struct bus_requester *crowd = open_crowd();
+    set_channel(crowd, requester->table.channel);
+
+    for (int i = 0; crowd->table.channel == requester->table.channel; i++) {
+        CHECK(i < CROWD);
+        call_once(crowd, &hello);
+        call_once(requester, &hello);
+    }
+    expect_wakeup(requester->table.channel, 1, &hello);
+    bus_requester_close(&crowd);
+}
+
+/* Returns true if `requester` is in a segment that it has not got from busd. */
+static bool
+has_own_pin(void)
+{
+    pthread_mutex_lock(&requester->poll_lock);
+    const struct shm_segment *segment = requester->consumer->readers[0]->cursor.segment;
+    bool has_pin = segment && !segment->pin && segment->pin_fd >= 0;
+    pthread_mutex_unlock(&requester->poll_lock);
+    return has_pin;
+}
+
+static void
+own_pin(void)
+{
+    struct bus_requester *crowd = open_crowd();
+    int64_t end_ms = clock_mono_ms() + WAIT_MS;
+    struct bus_request_result result;
+    do {
+        CHECK(clock_mono_ms() < end_ms);
+        call_once(crowd, &large);
+        call_often(crowd, CROWD, &hello);
+
+        CHECK(bus_request_start(requester, &hello, WAIT_MS) > 0);
+        struct bus_record request = next_request();
+        echo(&request);
+        result = next_result(requester);
+    } while (!has_own_pin());
+
+    /* The reply stays valid, although busd recycles all other files meanwhile. */
+    call_often(crowd, BURST, &large);
+    CHECK(result.error == 0 && memcmp(result.reply.value, hello.value, hello.value_size) == 0);
+    call_once(requester, &hello);
+    bus_requester_close(&crowd);
+}
+
 int
 main(int argc, char **argv)
 {
@@ -952,6 +1074,9 @@ main(int argc, char **argv)
         {"overtaken_by_other", overtaken_by_other},
         {"wakeups", wakeups},
         {"missed_wakeup", missed_wakeup},
+        {"passed_replies", passed_replies},
+        {"shared_channel", shared_channel},
+        {"own_pin", own_pin},
     };
     size_t i = 0;
     CHECK_EQUAL(argc, 5);

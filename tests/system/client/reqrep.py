@@ -115,6 +115,24 @@ def test_held_answers(brokers):
     run("held_answers", brokers.node(1), brokers.node(1))
 
 
+@pytest.mark.direct
+def test_passed_replies(brokers):
+    """A requester does not read the replies to others, unless their marks are wrong."""
+    run("passed_replies", brokers.node(1), brokers.node(1))
+
+
+@pytest.mark.direct
+def test_shared_channel(brokers):
+    """One of two requesters on a channel takes another one."""
+    run("shared_channel", brokers.node(1), brokers.node(1))
+
+
+@pytest.mark.direct
+def test_own_pin(brokers):
+    """One of many requesters reuses a file without busd, and its last reply stays valid."""
+    run("own_pin", brokers.node(1), brokers.node(1))
+
+
 def test_held_receipt(brokers):
     """A receipt waits for its private reply."""
     run("held_receipt", brokers.node(1), brokers.node(1))
