@@ -54,6 +54,7 @@ enum metadata_record_type {
 enum {
     METADATA_VERSION_FIRST = 1,
     METADATA_VERSION_FIRST_LEADER_EPOCH = 2, /* adds metadata_image.first_leader_epoch */
+    METADATA_VERSION_SOLO_CALLER = 2,        /* a caller may be the sole writer of its requests */
     METADATA_VERSION_NEWEST = 2,
 };
 

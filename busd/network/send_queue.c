@@ -88,6 +88,9 @@ send_queue_push(struct connection *c, struct encoded_response *response)
 {
     int64_t bytes = (int64_t)(response->frame.capacity + sizeof(struct send_entry) +
                               response->region_count * sizeof *response->regions);
+    for (size_t i = 0; i < response->region_count; i++)
+        bytes += (int64_t)response->regions[i].slice.copy.capacity;
+
     int rc = resource_limit_charge(&c->limits, RESOURCE_BYTES, bytes);
     if (rc < 0)
         return rc;
@@ -173,6 +176,14 @@ send_frames(struct connection *c)
     return n;
 }
 
+static ssize_t
+send_bytes(struct connection *c, uint8_t *bytes, size_t size, bool more)
+{
+    struct iovec iov = {bytes, size};
+    struct msghdr message = {.msg_iov = &iov, .msg_iovlen = 1};
+    return c->stream.ops->send(&c->stream, &message, more);
+}
+
 /**
  * Sends the start of a region from a buffer, because its file may be reused for other records.
  * sendfile() would leave references to the file's pages in the socket, and the client would receive
@@ -183,11 +194,7 @@ send_copy(struct connection *c, int fd, off_t position, size_t bytes)
 {
     uint8_t buffer[COPY_BYTES];
     ssize_t n = pread(fd, buffer, bytes < sizeof buffer ? bytes : sizeof buffer, position);
-    if (n <= 0)
-        return n;
-    struct iovec iov = {buffer, (size_t)n};
-    struct msghdr message = {.msg_iov = &iov, .msg_iovlen = 1};
-    return c->stream.ops->send(&c->stream, &message, (size_t)n < bytes);
+    return n <= 0 ? n : send_bytes(c, buffer, (size_t)n, (size_t)n < bytes);
 }
 
 static ssize_t
@@ -199,7 +206,9 @@ send_region(struct connection *c)
     off_t position = slice->position + (off_t)entry->region_sent;
 
     ssize_t n;
-    if (slice->is_recyclable)
+    if (slice->copy.data)
+        n = send_bytes(c, slice->copy.data + entry->region_sent, left, false);
+    else if (slice->is_recyclable)
         n = send_copy(c, slice->fd, position, left);
     else
         n = c->stream.ops->send_file(

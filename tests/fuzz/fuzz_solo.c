@@ -5,6 +5,9 @@
  *
  * A Fetch must return only batches that Produce would accept, or an error that clients handle
  * unaided. Afterwards, a consumer must get from the start of the log to another user's new record.
+ *
+ * Each input runs a second time with the writer as the only caller of a service. No record in a
+ * response may then name another user.
  */
 #include "base/check.h"
 #include "base/err.h"
@@ -14,8 +17,10 @@
 #include "lib/forgery.h"
 #include "protocol/messages.h"
 #include "record/batch.h"
+#include "record/batch_iter.h"
 #include "record/builder.h"
 #include "shm/guard.h"
+#include "shm/solo_batch.h"
 #include "storage/manager/manager.h"
 
 #include <string.h>
@@ -45,6 +50,7 @@ static struct fuzz_session *const consumer = &fixture.sessions[2];
 static struct arena arena; /* of the last response */
 static struct shm_control *control;
 static int segment_fd;
+static const char *caller; /* the writer's name if the topic is a service, or else NULL */
 
 static bool
 find_writer(void *context, const char *name, int64_t since_ms, uint32_t *uid)
@@ -55,11 +61,11 @@ find_writer(void *context, const char *name, int64_t since_ms, uint32_t *uid)
 }
 
 static void
-create_topic(void)
+create_topic(const char *name)
 {
     struct create_topics_request_topic_config configs[] = {{"storage.type", "memory"},
         {"retention.bytes", "4194304"}, {"access.write", "self,user:writer"}, {"access.read", "*"}};
-    struct create_topics_request_topic topic = {.name = TOPIC,
+    struct create_topics_request_topic topic = {.name = name,
         .num_partitions = 1,
         .replication_factor = 1,
         .configs = configs,
@@ -151,6 +157,17 @@ find_offset(int64_t timestamp)
     return error == 0 ? response->topics->partitions->offset : -1;
 }
 
+static void
+check_names(const uint8_t *batch, const struct batch_header *header)
+{
+    struct batch_iter iter;
+    struct record record;
+    batch_iter_over(
+        &iter, header, batch + BATCH_HEADER_BYTES, batch_bytes(header) - BATCH_HEADER_BYTES);
+    while (batch_iter_next(&iter, &record) > 0)
+        MUST(!record_names_other_user(&record, caller));
+}
+
 /** Checks the batches of a Fetch from `offset`, and returns the offset after them. */
 static int64_t
 check_batches(const uint8_t *bytes, size_t size, int64_t offset)
@@ -167,6 +184,8 @@ check_batches(const uint8_t *bytes, size_t size, int64_t offset)
         header.base_offset = 0;
         MUST(batch_verify_produced(
                  bytes + at, batch_bytes(&header), &header, NULL, 0, 0, &summary) == 0);
+        if (caller)
+            check_names(bytes + at, &header);
     }
     return offset;
 }
@@ -206,10 +225,11 @@ run_step(const struct step *step)
 
     switch (step->action % ACTIONS) {
     case APPEND:
-        forgery_append(control, segment_fd, &(struct forgery){0}, fixture.wall_ms);
+        forgery_append_request(control, segment_fd, &(struct forgery){0}, fixture.wall_ms, caller);
         break;
     case FORGE:
-        forgery_append(control, segment_fd, &step->forgery, fixture.wall_ms);
+        forgery_append_request(control, segment_fd, &step->forgery, fixture.wall_ms,
+            caller && step->action >= ACTIONS ? "root" : caller);
         break;
     case OVERWRITE:
         MUST(pwrite(segment_fd, &step->place.byte, 1, position) == 1);
@@ -250,13 +270,15 @@ check_recovery(void)
     MUST(find_offset(-2) <= last);
 }
 
-int
-LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+static void
+run_input(const uint8_t *data, size_t size, bool is_service)
 {
-    trace_open(TRACE_ERROR);
     fuzz_fixture_init(&fixture);
     fixture.names.uid_of = find_writer;
-    create_topic();
+    caller = is_service ? writer->session.name : nullptr;
+    create_topic(TOPIC);
+    if (is_service)
+        create_topic(TOPIC ".replies");
     attach_writer();
 
     for (size_t i = 0; i < size / sizeof(struct step) && i < STEPS_MAX; i++) {
@@ -271,5 +293,13 @@ LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
     close(segment_fd);
     arena_fini(&arena);
     fuzz_fixture_fini(&fixture);
+}
+
+int
+LLVMFuzzerTestOneInput(const uint8_t *data, size_t size)
+{
+    trace_open(TRACE_ERROR);
+    run_input(data, size, false);
+    run_input(data, size, true);
     return 0;
 }

@@ -6,6 +6,7 @@
 #include "base/check.h"
 #include "record/batch_header.h"
 #include "record/builder.h"
+#include "text/user_header.h"
 
 #include <string.h>
 #include <unistd.h>
@@ -16,10 +17,17 @@ enum miscount { ONE_MORE_OFFSET = 1, NO_OFFSET, MANY_OFFSETS, ONE_MORE_BYTE, ONE
 /** Stores the batch in `batch`, and returns its size. */
 static uint32_t
 build_batch(const struct forgery *forgery, uint32_t count, int64_t base_offset,
-    int64_t timestamp_ms, uint8_t batch[BATCH_BYTES_MAX])
+    int64_t timestamp_ms, const char *user, uint8_t batch[BATCH_BYTES_MAX])
 {
-    const struct builder_record record = {
-        .ts = timestamp_ms, .key = "key", .key_bytes = 3, .value = "forged", .value_bytes = 6};
+    const struct builder_header name = {
+        USER_HEADER, sizeof USER_HEADER - 1, user, user ? (int32_t)strlen(user) : 0};
+    const struct builder_record record = {.ts = timestamp_ms,
+        .key = "key",
+        .key_bytes = 3,
+        .value = "forged",
+        .value_bytes = 6,
+        .headers = &name,
+        .header_count = user != nullptr};
     struct batch_builder builder;
     const void *built;
     size_t size;
@@ -41,6 +49,13 @@ bool
 forgery_append(
     struct shm_control *control, int fd, const struct forgery *forgery, int64_t timestamp_ms)
 {
+    return forgery_append_request(control, fd, forgery, timestamp_ms, nullptr);
+}
+
+bool
+forgery_append_request(struct shm_control *control, int fd, const struct forgery *forgery,
+    int64_t timestamp_ms, const char *user)
+{
     struct shm_slot *slot = &control->slots[(uint64_t)control->active_seq % SHM_SLOTS];
     uint64_t published = atomic_load(&slot->published);
     uint32_t position = SHM_PUBLISHED_POSITION(published), offsets = SHM_PUBLISHED_COUNT(published);
@@ -49,7 +64,8 @@ forgery_append(
 
     uint8_t batch[BATCH_BYTES_MAX];
     uint32_t count = 1 + forgery->more_records % RECORDS_MAX;
-    uint32_t size = build_batch(forgery, count, slot->base_offset + offsets, timestamp_ms, batch);
+    uint32_t size =
+        build_batch(forgery, count, slot->base_offset + offsets, timestamp_ms, user, batch);
     if (pwrite(fd, batch, size, position) != (ssize_t)size)
         return false;
 

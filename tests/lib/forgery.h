@@ -24,4 +24,8 @@ struct forgery {
 bool forgery_append(
     struct shm_control *control, int fd, const struct forgery *forgery, int64_t timestamp_ms);
 
+/** Works like forgery_append(). Unless `user` is NULL, each record names it as its sender. */
+bool forgery_append_request(struct shm_control *control, int fd, const struct forgery *forgery,
+    int64_t timestamp_ms, const char *user);
+
 #endif

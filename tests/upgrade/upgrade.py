@@ -426,6 +426,27 @@ def test_old_definitions(old_bus, server):
     assert old_busctl(old_bus, "work", "-c", 1, "mail", "--", "cat").strip() == "waiting"
 
 
+@pytest.mark.parametrize("server, caller", [("old", "new"), ("new", "old")])
+def test_sole_caller(bus, server, caller):
+    """The {caller} caller appends its requests itself, and the {server} server gets its name."""
+    bus.start()
+    definition = bus.directory / "who.conf"
+    definition.write_text(f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER}\n")
+    bus.busctl("apply", definition)
+
+    # An old server that is attached already would keep the caller via busd.
+    program = Interpreter(bus, caller, CALLER)
+    program.evaluate("(producer := shmbus.Producer()).send('who', 'first')")
+    assert program.evaluate("producer.path('who', 0).kind") == "direct"
+    bus.busctl("topic", "delete-records", "--yes", "who", "--before", "end")
+
+    Interpreter(bus, server, SERVER).evaluate(SERVE_USER)
+    program.evaluate("(who := shmbus.Requester('who'))")
+    wait_for_private_reply(program, CALLER)
+    segments = bus.memory_partition_dir("who").glob("*.log")
+    assert all(path.stat().st_mode & stat.S_ISVTX for path in segments)
+
+
 def test_deleted_roles(old_bus):
     """The old busd keeps the mark on the lists of a definition, and the old busctl ignores it."""
     definition = old_bus.directory / "roles.conf"

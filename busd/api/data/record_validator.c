@@ -11,6 +11,7 @@
 #include "record/batch_iter.h"
 #include "record/builder.h"
 #include "record/codec.h"
+#include "shm/solo_batch.h"
 #include "text/later.h"
 #include "text/user_header.h"
 
@@ -36,30 +37,12 @@ fault_of_job(const struct record_policy *policy, const struct record *record, in
     return NULL;
 }
 
-/** Checks every occurrence of the header, because readers differ in which one they take. */
-static bool
-names_other_user(const struct record_policy *policy, const struct record *record)
-{
-    size_t bytes = strlen(policy->user);
-    struct record_header_cursor cursor = {0};
-    struct record_header header;
-
-    while (record_header_next(record, &cursor, &header) > 0) {
-        if (!user_header_matches(header.key, (size_t)header.key_bytes))
-            continue;
-        if (bytes == 0 || header.value_bytes != (int32_t)bytes ||
-            memcmp(header.value, policy->user, bytes) != 0)
-            return true;
-    }
-    return false;
-}
-
 /** Returns why a record is invalid, or NULL. A missing timestamp (-1) is never out of range. */
 static const char *
 fault_of(const struct record_policy *policy, const struct record *record, int *code)
 {
     *code = BUS_ERR_INVALID_RECORD;
-    if (policy->checks_user && names_other_user(policy, record))
+    if (policy->checks_user && record_names_other_user(record, policy->user))
         return "the header " USER_HEADER " does not name the user that sends the record: remove "
                "that header from a record that you copy";
 

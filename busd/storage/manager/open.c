@@ -314,6 +314,7 @@ log_configure(struct log *log, const struct log_options *options)
     pthread_mutex_lock(&log->mutex);
     int64_t retention_bytes = log->options.cleanup.retention_bytes;
     copy_settings(log, options);
+    log->solo.knows_others_end = false; /* the service may have another caller now */
 
     if (log->options.cleanup.retention_bytes != retention_bytes)
         log_request_size_check(log);

@@ -49,7 +49,7 @@ def test_reasons(bus):
         "use CreateTime": topic("message.timestamp.type = LogAppendTime", name="e"),
         "flush.messages": topic("flush.messages = 1", name="f"),
         "requests of a service": (
-            f"[service g]\nservers = user:{PANEL}\ncallers = user:{SENSOR}\nmemory.bytes = 4m\n"
+            f"[service g]\nservers = user:{PANEL}\ncallers = user:{SENSOR}, user:{OTHER}\n"
         ),
     }
     define(bus, "".join(topics.values()))

@@ -221,12 +221,13 @@ def recycling(call):
 
 
 class SoloTopic:
-    """A memory topic with a record of root, and a sole writer that outlives the crash."""
+    """A memory topic with a record of root, and a sole writer that outlives the crash. In a
+    service, that record is deleted first, because the writer must wait for unfinished requests."""
 
     SECRET = "a record of root"
 
-    def __init__(self, bus, name):
-        self.bus, self.name = bus, name
+    def __init__(self, bus, name, is_service):
+        self.bus, self.name, self.is_service = bus, name, is_service
         self.writer = None
         self.marked_fds = []
         self.is_corrupt = False
@@ -234,6 +235,9 @@ class SoloTopic:
         bus.busctl("topic", "create", name, "--memory", "4m", "-c", writers)
         bus.busctl("produce", name, stdin=self.SECRET + "\n")
         self.directory = bus.memory_partition_dir(name)
+        if is_service:
+            bus.busctl("topic", "create", f"{name}.replies", "--memory", "256k")
+            bus.busctl("topic", "delete-records", "--yes", name, "--before", "end")
 
     def start_writer(self):
         self.writer = self.bus.worker(
@@ -256,6 +260,9 @@ class SoloTopic:
                 if f"/{self.name}-0/" in os.readlink(path) and ".log" in os.readlink(path):
                     self.marked_fds.append(os.open(path, os.O_RDWR))
                     assert os.fstat(self.marked_fds[-1]).st_mode & stat.S_ISVTX, path
+
+        if self.is_service and self.marked_fds:
+            assert (self.directory / "solo-caller").read_text() == "nobody"
 
     def corrupt_first_batch(self):
         """Changes the timestamp of the writer's first batch, which follows the record of root."""
@@ -296,10 +303,11 @@ class SoloTopic:
         lost = len(expected) - len(stored)
         assert stored == expected[lost:]
         assert 1 <= lost <= earlier_records if self.is_corrupt else lost == 0
-        assert len(rows) - len(stored) >= (1 if self.is_corrupt else 2), "root's record is lost"
+        of_root = 1 if self.is_corrupt or self.is_service else 2
+        assert len(rows) - len(stored) >= of_root, "root's record is lost"
 
 
-def change_solo_generation(call, change):
+def change_solo_generation(call, change, is_service=False):
     """A solo generation starts, ends for a record of root, or is dropped for an invalid batch."""
     crashes = 0
     with harness.Bus() as bus:
@@ -309,7 +317,7 @@ def change_solo_generation(call, change):
         os.chmod(bus.directory, 0o755)
         bus.start()
         for number, (fault, report) in enumerate(fault_points(call)):
-            topic = SoloTopic(bus, f"t{number}")
+            topic = SoloTopic(bus, f"t{number}", is_service)
             bus.kill()
             bus.start(env=bus.environment(fault=fault, when=armed))
             bus.partitions(topic.name)
@@ -459,6 +467,12 @@ def test_recycling():
 def test_solo_generation(change):
     """busd is killed at each step of the {change} of a solo generation."""
     every_call(change_solo_generation, change, calls=SOLO_CALLS)
+
+
+@pytest.mark.root
+def test_generation_of_caller():
+    """busd is killed at each step of the start of a solo generation for a caller."""
+    every_call(change_solo_generation, "start", True, calls=SOLO_CALLS)
 
 
 @pytest.mark.root
