@@ -60,8 +60,8 @@ enum {
     SECOND_NS = 1000 * 1000 * 1000,
     TICK_NS = 100 * 1000, /* the records that are due within one tick are sent together */
     CACHE_LINE_BYTES = 64,
-    SAMPLES_MAX = 1000 * 1000, /* a run ends early when it has this many */
-    FILL_RECORDS = 5000,       /* a backlog is written in such steps */
+    SAMPLES_MAX = 10 * 1000 * 1000, /* a run ends early when it has this many */
+    FILL_RECORDS = 5000,            /* a backlog is written in such steps */
 };
 
 /* The beginning of a value that is sent on a schedule. */
