@@ -428,23 +428,23 @@ def test_old_definitions(old_bus, server):
 
 @pytest.mark.parametrize("server, caller", [("old", "new"), ("new", "old")])
 def test_sole_caller(bus, server, caller):
-    """The {caller} caller appends its requests itself, and the {server} server gets its name."""
+    """The {server} server gets the name of the {caller} caller, which is direct if it is new."""
     bus.start()
     definition = bus.directory / "who.conf"
     definition.write_text(f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER}\n")
     bus.busctl("apply", definition)
 
     # An old server that is attached already would keep the caller via busd.
-    program = Interpreter(bus, caller, CALLER)
+    program, is_direct = Interpreter(bus, caller, CALLER), caller == "new"
     program.evaluate("(producer := shmbus.Producer()).send('who', 'first')")
-    assert program.evaluate("producer.path('who', 0).kind") == "direct"
+    assert program.evaluate("producer.path('who', 0).kind") == ("direct" if is_direct else "broker")
     bus.busctl("topic", "delete-records", "--yes", "who", "--before", "end")
 
     Interpreter(bus, server, SERVER).evaluate(SERVE_USER)
     program.evaluate("(who := shmbus.Requester('who'))")
     wait_for_private_reply(program, CALLER)
     segments = bus.memory_partition_dir("who").glob("*.log")
-    assert all(path.stat().st_mode & stat.S_ISVTX for path in segments)
+    assert {bool(path.stat().st_mode & stat.S_ISVTX) for path in segments} == {is_direct}
 
 
 def test_deleted_roles(old_bus):

@@ -17,6 +17,7 @@
 #include "storage/cleaner/state.h"
 #include "storage/segment/index.h"
 
+#include <bus/reqrep.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdbool.h>
@@ -67,6 +68,8 @@ struct cleaner_job {
     const struct cleaner_signals *signals; /* borrowed */
     struct throttler *throttler;           /* borrowed */
     char name[CLEANER_NAME_BYTES];
+    char caller[BUS_USER_BYTES]; /* of the solo segments, or ""; see log/solo_caller.h */
+
     int dir_fd;    /* the partition directory; owned */
     char path[64]; /* /proc path of dir_fd, which survives a rename */
     bool sync;     /* false for memory topics */

@@ -6,7 +6,10 @@
 #include "base/check.h"
 #include "base/clock.h"
 #include "base/err.h"
+#include "record/batch.h"
 #include "record/transactions.h"
+#include "shm/segment.h"
+#include "shm/solo_batch.h"
 #include "storage/cleaner/filter.h"
 #include "storage/cleaner/job.h"
 #include "storage/cleaner/state.h"
@@ -20,6 +23,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -116,6 +120,10 @@ cleaner_reader_open(
     if (reader->fd < 0)
         return err_sys(errno, "cannot open %s", name);
     posix_fadvise(reader->fd, 0, 0, POSIX_FADV_SEQUENTIAL);
+
+    struct stat status;
+    reader->checks_caller =
+        *job->caller && (fstat(reader->fd, &status) < 0 || (status.st_mode & SHM_MODE_SOLO));
     return 0;
 }
 
@@ -199,6 +207,11 @@ check_batch(const struct cleaner_reader *reader, const struct cleaner_batch *bat
         return corrupt_error(reader, "batch offsets are out of order or outside the segment");
     if (!batch_crc_ok(batch->bytes, batch->size))
         return corrupt_error(reader, "batch CRC mismatch");
+
+    /* The new segment has no mark, so its readers will trust the names in it. */
+    if (reader->checks_caller &&
+        !solo_batch_is_valid(batch->bytes, batch->size, reader->job->caller, BATCH_VERIFY_SKIP_CRC))
+        return corrupt_error(reader, "a request is invalid, or names another user");
     return 0;
 }
 

@@ -14,6 +14,7 @@ struct cleaner_reader {
     struct cleaner_job *job; /* borrowed */
     const struct cleaner_source *source;
     int fd;             /* owned */
+    bool checks_caller; /* the source has requests that their caller has appended itself */
     int64_t position;   /* of the next batch */
     int64_t min_offset; /* lowest valid base offset of the next batch */
     uint8_t *window;    /* owned */

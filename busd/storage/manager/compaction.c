@@ -91,6 +91,7 @@ fill_settings(
 
     bool memory = log->in_memory;
     job->sync = !memory;
+    memcpy(job->caller, log->solo.caller, sizeof job->caller);
     job->index_interval_bytes = log->options.index_interval_bytes;
     job->segment_bytes = log_roll_bytes(log);
     job->map_bytes = config->dedupe_bytes;

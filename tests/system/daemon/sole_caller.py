@@ -232,6 +232,20 @@ def test_name_outlasts_busd_and_right(bus, reader):
     bus.busd.wait_for_line("s-0: its sole writer has stored an invalid batch")
 
 
+def test_compaction(bus):
+    """Compaction copies no false name into a file whose readers would not check it."""
+    _, caller = begin(bus)
+    for key, value in ("a", "old"), ("a", "new"), ("b", "forged"):
+        caller.run(f"requester.request({value!r}, key={key!r})")
+    with open(caller.files("/s-0/0")[0], "r+b") as kept:
+        caller.kill()
+        caller.forge("forged", [f"/proc/self/fd/{kept.fileno()}"])
+
+    bus.busctl("topic", "alter", "s", "-c", "cleanup.policy=compact")
+    bus.busctl("topic", "compact", "s", check=False)
+    assert str(OTHER) not in READERS["Fetch"](bus)
+
+
 def test_response_is_a_copy(bus):
     """A caller cannot change a Fetch response that waits in busd for a slow client."""
     _, caller = begin(bus)
@@ -337,6 +351,19 @@ def test_old_reader(bus):
     Caller(bus).wait_direct()
     with kafka_wire.Client(bus.socket) as old:
         assert is_refused_as_old_reader(old)
+
+
+def test_old_caller(bus):
+    """A caller with libbus 0.6.0 stays via busd, so that its old servers need not fetch."""
+    define(bus, service(CALLER))
+    bus.directory.chmod(0o755)
+    with harness.as_user(CALLER):
+        old = kafka_wire.Client(bus.socket)
+
+    with old, kafka_wire.Client(bus.socket) as reader:
+        old.send(ATTACH_PARTITION, 0, b"\0" + kafka_wire.attach("s", 2))
+        old.receive()
+        assert not is_refused_as_old_reader(reader)
 
 
 def test_way_back():
