@@ -267,6 +267,7 @@ set_up_fast_writer(uint32_t flags)
 {
     struct append_result result;
     set_up(flags);
+    shm_zeros_have_stalled = false;
     atomic_store(&writer.control->prealloc_trigger, SEGMENT_BYTES);
     CU_ASSERT_EQUAL(append('a', SMALL_BYTES, false, &result), APPEND_DONE);
 
@@ -331,6 +332,37 @@ test_no_zeros_during_preallocation(void)
     tear_down();
 }
 
+/* Ends the shm generation while a record of `size` is appended at the end of the first step. */
+static bool
+stalls_after_eviction(size_t size)
+{
+    static const _Atomic uint32_t ended = UINT32_MAX;
+    struct append_result result;
+    set_up_fast_writer(0);
+    append_past(STEP_BYTES - 4 * SMALL_BYTES);
+
+    writer.ended_generation = &ended;
+    CU_ASSERT_EQUAL(append('a', size, false, &result), APPEND_IN_DOUBT);
+    tear_down();
+    return shm_zeros_have_stalled;
+}
+
+static void
+test_no_zeros_after_eviction(void)
+{
+    CU_ASSERT_FALSE(stalls_after_eviction(SMALL_BYTES));
+    CU_ASSERT(stalls_after_eviction(8 * SMALL_BYTES));
+
+    struct shm_segment *segment = set_up_fast_writer(0);
+    shm_zeros_have_stalled = true;
+    append_past(STEP_BYTES);
+    CU_ASSERT_EQUAL(segment->bytes[2 * STEP_BYTES - 1], 'x');
+    CU_ASSERT_EQUAL(segment->advice, MADV_NORMAL);
+
+    shm_zeros_have_stalled = false;
+    tear_down();
+}
+
 static void
 test_loan_reads_ahead(void)
 {
@@ -374,6 +406,7 @@ static const struct unit_case cases[] = {
     {"a writer on disk creates its pages one step at a time", test_steps},
     {"no zeros are written while busd may be extending the file",
         test_no_zeros_during_preallocation},
+    {"a writer that was evicted while it wrote zeros writes no more", test_no_zeros_after_eviction},
     {"a loan turns the read-ahead on again", test_loan_reads_ahead},
     {"a reader prefaults past the tail only in memory", test_reader_prefaults_only_memory},
     {NULL, NULL},
