@@ -31,6 +31,8 @@ struct replica_fetcher {
     int32_t blocker;                 /* likewise; see struct stall */
     int64_t purged_offset;           /* the leader's; see struct purge_state */
     int64_t age_ms;                  /* of the last record that was received, or 0 */
+    int64_t lazy_offset;             /* the last end that it reported without readers */
+    int64_t lazy_until_ms;           /* a reader waits until then for that to become visible */
     struct follower_report report;   /* as last queued */
     struct buf backlog;              /* batches that wait for maintenance to release the log */
     struct replication_peer *queued; /* has the replica in its `reports`; may be NULL */

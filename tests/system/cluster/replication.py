@@ -15,6 +15,7 @@ import time
 
 import cluster
 import cluster_load
+import group_member
 import harness
 import pytest
 import waiting
@@ -214,6 +215,26 @@ def test_watermark_only_for_readers(brokers):
     with Topic(brokers, "strict", [a, b, c], flush_on_ack="false", min_insync_replicas=3) as t:
         t.produce(a, batch(b"first"))
         expect_watermarks(t, [b, c])
+
+
+def test_first_reader_of_follower(brokers):
+    """The first consumer on a follower does not get a value that was replaced just before."""
+    a, b, c = ordered(brokers)
+    wait_s = 0.1  # of the follower for the high watermark; a loaded machine may take longer
+
+    for attempt in range(10):  # a sweep may happen to bring it first
+        with Topic(brokers, f"fresh{attempt}", [a, b, c], flush_on_ack="false") as t:
+            t.produce(a, batch(b"old"))
+            t.wait(b, isr=[a, b, c])
+            member = group_member.Member(b, "consume.mode=latest")
+            member.do("link")
+
+            start = time.monotonic()
+            t.produce(a, batch(b"new"))
+            member.send(f"assign {t.name} 0 0")
+            first = member.request("poll -1")[1]
+            assert first == f"read {t.name} 0 1" or time.monotonic() - start >= wait_s
+            member.end()
 
 
 def test_stopped_follower(brokers):
