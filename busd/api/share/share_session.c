@@ -5,6 +5,7 @@
 
 #include "api/request/authorize.h"
 #include "api/request/request.h"
+#include "api/share/trim.h"
 #include "base/err.h"
 #include "base/list.h"
 #include "metadata/image.h"
@@ -144,6 +145,10 @@ share_session_close(struct api *api, struct share_session *s)
     s->owner = NULL;
     wait_list_wake(&s->close_waiters);
     share_session_unref(s);
+
+    /* A batch whose last job is never sent would otherwise stay in memory. */
+    if (!api->share_sessions)
+        trim_clear_cache(api);
 }
 
 /**
