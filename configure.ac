@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The build of shmbus. Every check that can fail names the Debian package that is needed.
 AC_PREREQ([2.71])
-AC_INIT([shmbus], [0.6.0])
+AC_INIT([shmbus], [0.7.0])
 AC_CONFIG_SRCDIR([libbus/base/err.c])
 AC_CONFIG_AUX_DIR([build-aux])
 AC_CONFIG_MACRO_DIRS([m4])

@@ -12,12 +12,12 @@ from setuptools import Extension, setup
 
 def pkg_config(option):
     """Returns the flags for libbus, or exits with an explanation."""
-    command = [os.environ.get("PKG_CONFIG", "pkg-config"), option, "libbus >= 0.6.0"]
+    command = [os.environ.get("PKG_CONFIG", "pkg-config"), option, "libbus >= 0.7.0"]
     try:
         return shlex.split(subprocess.check_output(command, text=True))
     except (OSError, subprocess.CalledProcessError):
         sys.exit(
-            "cannot find libbus 0.6.0 or newer: apt-get install pkg-config libbus-dev, or install "
+            "cannot find libbus 0.7.0 or newer: apt-get install pkg-config libbus-dev, or install "
             "shmbus from source and add its lib/pkgconfig to PKG_CONFIG_PATH"
         )
 
