@@ -301,7 +301,7 @@ test_steps(void)
     int64_t count = 0;
     for (size_t step = 0; step < 4; step++) {
         size_t end = (step + 1) * STEP_BYTES;
-        count = append_past(step * STEP_BYTES);
+        append_past(step * STEP_BYTES);
         CU_ASSERT_EQUAL(segment->bytes[end - 1], step == 1 || step == 2 ? 0 : 'x');
         CU_ASSERT(end == SEGMENT_BYTES || segment->bytes[end] == 'x');
 
