@@ -222,7 +222,8 @@ def test_unwritable_file():
     path = a.data / "meta" / "data-loss"
     path.unlink(missing_ok=True)
     path.mkdir()
-    shutil.rmtree(a.memory_partition_dir("volatile"))
+    with a.paused():  # or busd could notice the deletion halfway, and create new files
+        shutil.rmtree(a.memory_partition_dir("volatile"))
     brokers.until(lambda: reported(a) == ["volatile"], "the report")
     path.rmdir()
     assert "volatile-0 (another program has deleted its records" in report(a)
