@@ -41,7 +41,7 @@ analyze: $(BUILT_SOURCES)
 	@FILES='$(FILES)' $(BASH) $(srcdir)/tests/lint/analyze.sh -D_GNU_SOURCE $(DEFS) \
 		-Ilibbus -Ibusd -Itools -Itests -I$(abs_builddir) -I$(abs_builddir)/libbus -I$(abs_builddir)/busd \
 		$(RAFT_CFLAGS) $(PYTHON_CPPFLAGS) $(MOSQUITTO_CPPFLAGS) $(CPPFLAGS) \
-		-DWEB_DIR='""' -DCHART_JS='""'
+		-isystem /usr/include/iceoryx/v2* -DWEB_DIR='""' -DCHART_JS='""'
 PHONY += analyze check-style
 
 EXTRA_DIST += $(LINTS) $(STYLE_LINTS) tests/lint/analyze.h \
