@@ -71,6 +71,11 @@ def copy_build_directory():
     remove_modules()
     makefile = (build / "Makefile").read_text()
     where = re.search(r"(?m)^srcdir = (.*)$", makefile)[1]
+
+    # ccache makes the paths in the dependency files relative, even if srcdir is not.
+    if harness.BUILD.is_relative_to(where):
+        where = os.path.relpath(where, harness.BUILD)
+
     srcdir = pathlib.Path(os.path.normpath(build / where))
     if srcdir == build or os.path.isabs(where):
         return
