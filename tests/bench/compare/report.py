@@ -43,13 +43,14 @@ TIME_PANELS = (
 )
 
 # The table of README.md: the text of each row, and its subject and label in docs/performance.md.
-README_COLUMNS = "shmbus", PRODUCTION, "ZeroMQ", "Redis"
+README_COLUMNS = "shmbus", PRODUCTION, "ZeroMQ", "Redis", "NATS"
 README_ROWS = {
     "messages per second": ("streams", "C, highest rate"),
     "delay of a message, at 1,000 per second": ("streams", "C, delay at 1,000/s"),
     "a call each millisecond": ("calls", "C, a call each millisecond"),
     "calls without a pause, for which shmbus spins": ("calls", "C, a call, one caller"),
     "a write that waits for the disk": ("writes", "C, one write"),
+    "the same, with three replicas": ("cluster", "C, a write from the leader's host"),
 }
 
 
@@ -192,6 +193,7 @@ def render_readme(rows):
         cells = {name: show_one_figure(show, figures) for name, figures in columns.items()}
         # ZeroMQ stores nothing, so it stands beside a memory topic.
         cells["shmbus"] = cells.get("shmbus, memory", cells.get("shmbus", ""))
+        cells["NATS"] = cells.get("NATS, with a flush", cells.get("NATS", ""))
         lines.append([text, *(cells.get(name, "") for name in README_COLUMNS)])
     return markdown_table(README_COLUMNS, lines)
 
