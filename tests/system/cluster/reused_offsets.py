@@ -105,6 +105,13 @@ def test_without_leader(brokers):
     write(three, "memory", 8)
     (partition,) = three.partitions("memory")
     assert partition["leader_epoch"] > epoch > 0, (partition, epoch)
+
+    # The leader begins that epoch by itself, and registers it with the others in the background.
+    def is_registered():
+        epochs = {broker.partitions("memory")[0]["leader_epoch"] for broker in brokers}
+        return epochs == {partition["leader_epoch"]}
+
+    brokers.until(is_registered, "the new leader epoch")
     assert three.stop() == 0
     brokers.wait_fenced(three)
     assert committed(one, "h") == (None, None)
