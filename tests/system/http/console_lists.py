@@ -687,6 +687,8 @@ def test_https(page, bus, secured):
         assert page.texts(".status") == ["anna"] and page.evaluate("location.protocol") == "https:"
 
         secured.busctl("user", "passwd", "anna", stdin="another\n")
+        # The first request that is rejected need not be the poll, which shows the errors.
+        page.evaluate("void import('/console/model.js').then((m) => m.get('topics')).catch(String)")
         page.wait_for_text("Your login is no longer valid")
         secured.busctl("user", "passwd", "anna", stdin="password\n")
         page.evaluate("window.isOld = true")
