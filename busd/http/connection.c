@@ -136,8 +136,10 @@ respond(struct http_connection *c, int status)
 
     /* After a challenge, a browser holds a script's request for its login dialog, which the
      * script's timeout then closes. Without one, the page learns that its password is no longer
-     * valid. That includes requests without a password, since the browser drops a rejected one. */
-    if (status == HTTP_UNAUTHORIZED && !c->route->is_for_scripts)
+     * valid. That includes its requests without a password, since the browser drops a rejected
+     * one. Other clients, such as wget, send their password only after a challenge. */
+    if (status == HTTP_UNAUTHORIZED &&
+        !(c->route->is_for_scripts && (c->head.authorization || c->head.is_from_script)))
         buf_printf(head, "WWW-Authenticate: Basic realm=\"shmbus\", charset=\"UTF-8\"\r\n");
     if (status == HTTP_METHOD_NOT_ALLOWED)
         buf_printf(head, "Allow: GET, HEAD\r\n");
