@@ -182,7 +182,13 @@ def test_useless_tombstones_are_bounded(bus):
 
     keys = fill(bus, "t", "k" * 1000, None, 2 * RESERVE)
     bound = LIMIT - RESERVE * 5 // 8
-    assert RESERVE // 8 < 1000 * len(keys) and allocated(bus.data) < bound
+    assert RESERVE // 8 < 1000 * len(keys)
+
+    # A compaction may be running, and its copy of a segment takes more of the reserve.
+    def is_within_bound():
+        return allocated(bus.data) < bound
+
+    harness.until(is_within_bound, "the use to be within the bound")
     bus.busctl("work", "-c", "1", "jobs", "--", "false", check=False)
     harness.until(lambda: bus.partitions("jobs.dead")[0]["end_offset"] == 1, "the dead letter")
 
@@ -194,7 +200,7 @@ def test_useless_tombstones_are_bounded(bus):
     # of them is nearly as large as the tombstones' share of the reserve, which is 640 KiB.
     while send(bus, "t", [key := str(len(keys)).zfill(630_000)], None):
         keys.append(key)
-        harness.until(lambda: allocated(bus.data) < bound, "the use to be within the bound")
+        harness.until(is_within_bound, "the use to be within the bound")
     assert bus.busctl("consume", "-e", "-f", ".", "t").stdout == "." * len(keys)
 
 
