@@ -7,6 +7,18 @@
 #include "protocol/arena.h"
 
 void
+in_hand_disown(const struct in_hand *in_hand, struct positions *positions)
+{
+    pthread_mutex_lock(&positions->lock);
+    /* Relaxed: these publish no other data. They pair with open_reader() in rebalance.c. */
+    for (struct position_entry *e = positions->entries; e; e = e->next)
+        if (atomic_load_explicit(&e->member, memory_order_relaxed) == in_hand)
+            positions->has_changed |=
+                atomic_exchange_explicit(&e->needs_all, false, memory_order_relaxed);
+    pthread_mutex_unlock(&positions->lock);
+}
+
+void
 in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
     struct arena *arena, struct consumer_group_heartbeat_request *request)
 {

@@ -48,6 +48,13 @@ in_hand_adopt(const struct in_hand *in_hand, struct position_entry *reader)
     atomic_store_explicit(&reader->member, in_hand, memory_order_relaxed);
 }
 
+/**
+ * Reports that the member's readers need no more records, as it has lost their partitions. Only a
+ * poll closes them, so a program that hangs would block a waiting publisher for ever.
+ * Thread: any, with no lock held.
+ */
+void in_hand_disown(const struct in_hand *in_hand, struct positions *positions);
+
 /** Adds the positions to a heartbeat, unless memory is lacking. Thread: any, with no lock held. */
 void in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
     struct arena *arena, struct consumer_group_heartbeat_request *request);

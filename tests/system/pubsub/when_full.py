@@ -60,6 +60,22 @@ def test_member(bus):
     publisher.result()
 
 
+def test_member_that_was_replaced(bus):
+    """The publisher does not wait for a member that hangs, once it has lost its partitions."""
+    bus.start()
+    publisher, hung, successor = Program(bus), Program(bus), Program(bus)
+    publisher(WAITING)
+    hung("s = Consumer({'group.id': 'g', 'max.poll.interval.ms': 3000}); s.subscribe(['news'])")
+    hung.until("s.poll(0.01) is None and len(s.assignment())")
+    successor("s = Consumer({'group.id': 'g'}); s.subscribe(['news'])")
+    successor.until("s.poll(0.01) is None and len(s.assignment())")
+    publisher("p.wait_for_subscribers(2)")
+
+    publisher.start(f"publish(p, range({SENT}))")
+    assert successor(f"numbers(s, {SENT})") == list(range(SENT))
+    publisher.result()
+
+
 EXCESSIVE = {
     "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(30)))",
     "a ninth pattern": "s = Subscriber(*(f'^m{n}' for n in range(8))); s.subscribe('^ne')",
