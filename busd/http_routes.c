@@ -18,7 +18,7 @@ handle_principal(struct http_request *r)
 
 const struct http_route http_routes[] = {
     {.path = "/", .handle = console_serve_file},
-    {.path = "/api/", .handle = console_serve_view, .is_prefix = true, .is_for_scripts = true},
+    {.path = "/api/", .handle = console_serve_view, .is_prefix = true},
     {.path = "/console/", .handle = console_serve_file, .is_prefix = true},
     {.path = "/healthz", .handle = http_healthz, .is_public = true},
     {.path = "/readyz", .handle = http_readyz, .is_public = true},

@@ -134,12 +134,10 @@ respond(struct http_connection *c, int status)
     buf_printf(head, "HTTP/1.1 %d %s\r\nContent-Type: %s\r\nContent-Length: %zu\r\n%s", status,
         reason_phrase((enum http_status)status), r->content_type, r->body.length, fixed_headers);
 
-    /* After a challenge, a browser holds a script's request for its login dialog, which the
-     * script's timeout then closes. Without one, the page learns that its password is no longer
-     * valid. That includes its requests without a password, since the browser drops a rejected
-     * one. Other clients, such as wget, send their password only after a challenge. */
-    if (status == HTTP_UNAUTHORIZED &&
-        !(c->route->is_for_scripts && (c->head.authorization || c->head.is_from_script)))
+    /* After a challenge, a browser holds the console's request for its login dialog, which the
+     * console's timeout then closes. Without one, the page learns that its password is no longer
+     * valid. Every other client needs the challenge in order to send a password, or another one. */
+    if (status == HTTP_UNAUTHORIZED && !c->head.is_from_console)
         buf_printf(head, "WWW-Authenticate: Basic realm=\"shmbus\", charset=\"UTF-8\"\r\n");
     if (status == HTTP_METHOD_NOT_ALLOWED)
         buf_printf(head, "Allow: GET, HEAD\r\n");

@@ -117,8 +117,8 @@ parse_field(char *line, struct http_head *head)
     if (strcasecmp(name, "Connection") == 0 && strcasestr(value, "close"))
         head->keeps_alive = false;
 
-    if (strcasecmp(name, "Sec-Fetch-Dest") == 0)
-        head->is_from_script = strcmp(value, "empty") == 0;
+    if (strcasecmp(name, "X-Requested-With") == 0)
+        head->is_from_console = strcmp(value, "shmbus-console") == 0;
 
     const char **kept = NULL;
     if (strcasecmp(name, "Host") == 0)

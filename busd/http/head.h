@@ -16,7 +16,7 @@ struct http_head {
     size_t bytes;    /* including the empty line at the end */
     bool omits_body; /* the method is HEAD */
     bool keeps_alive;
-    bool is_from_script; /* a browser says that the script of a page has sent it */
+    bool is_from_console; /* the header X-Requested-With names the console's script */
     const char *path;
     const char *host;          /* NULL if absent, which only HTTP/1.0 allows */
     const char *authorization; /* NULL if absent */

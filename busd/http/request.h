@@ -65,7 +65,6 @@ struct http_route {
     bool is_prefix; /* also matches every path that starts with `path` */
     /* Also serves clients that could not log in; see http_request.is_admitted. */
     bool is_public;
-    bool is_for_scripts; /* a page requests it with the login with which that page was loaded */
 };
 
 struct http_parameter {

@@ -72,10 +72,12 @@ export async function get(view, parameters = {}) {
   const url = new URL(`api/${view}`, location.origin + location.pathname);
   url.search = new URLSearchParams(parameters);
 
+  // With this header, a rejected login does not make the browser open its dialog.
+  const headers = { "X-Requested-With": "shmbus-console" };
   const index = model.cluster?.metadata_index;
   let response, text;
   try {
-    response = await fetch(url, { signal: AbortSignal.timeout(TIMEOUT_MS) });
+    response = await fetch(url, { headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
     text = await response.text();
   } catch (error) {
     // fetch() reports a network failure as a TypeError. A timeout may be another broker's fault.

@@ -257,11 +257,17 @@ def test_tls_from_the_network():
             add_anna(bus)
             tls = ssl.create_default_context(cafile=directory / "ca.pem")
             expect(web.get(bus, "/principal", tls), 401, "a login is required")
-            # wget needs a challenge, but a browser would hold its script's request for a dialog.
-            for headers in {}, {"Sec-Fetch-Dest": "document"}, {"Sec-Fetch-Dest": "empty"}:
-                response = web.get(bus, "/api/topics", tls, headers=headers)
-                expect(response, 401, "a login is required")
-                assert ("WWW-Authenticate" in response.headers) != ("empty" in headers.values())
+
+            # wget needs a challenge to send a password, and Java needs one after a wrong password.
+            # Only the console gets none, since a browser would hold its request for a dialog.
+            for login in None, ("anna", "wrong"):
+                for sender in "XMLHttpRequest", "shmbus-console":
+                    headers = {"X-Requested-With": sender}
+                    response = web.get(bus, "/api/topics", tls, login=login, headers=headers)
+                    assert response.status == 401, response
+                    is_challenged = "WWW-Authenticate" in response.headers
+                    assert is_challenged == (sender != "shmbus-console"), (login, sender)
+
             assert web.get(bus, "/principal", tls, login=ANNA).text == "User:anna\n"
             with contextlib.suppress(ConnectionError):
                 assert "200" not in exchange(bus, GET + b"\r\n")
