@@ -89,16 +89,22 @@ const mayLackGroups = () => model.groupList.lacks === MISSING;
 
 const isService = (name) => model.topics.has(`${name}.replies`);
 
-/** Returns true for the queue of a service whose requests no group reads. */
-const lacksServer = ({ type, name }) => type === "share" && isService(name) &&
-  !model.groupList.some((group) =>
-    group.members.length > 0 && (group.name === name || group.topics.includes(name)));
+const hasServer = (service) => model.groupList.some((group) =>
+  group.members.length > 0 && (group.name === service || group.topics.includes(service)));
+
+/** Returns the name of the service of a queue, if no group reads its requests. */
+const unservedService = ({ type, name, topics }) => type === "share" &&
+  [name, ...topics].find((topic) => isService(topic) && !hasServer(topic));
 
 /** Describes each place at which a group cannot advance, or a service cannot be called. */
 function groupFaults(group) {
   const { name } = group;
-  if (lacksServer(group))
-    return [{ id: name, text: ["The service ", link("queue", name), " has no server."] }];
+  const service = unservedService(group);
+  if (service) {
+    const queue = link("queue", name);
+    const subject = service === name ? queue : [service, " (group ", queue, ")"];
+    return [{ id: name, text: ["The service ", subject, " has no server."] }];
+  }
 
   return group.stuck.map(({ topic, partition, offset }) => ({
     id: `group ${partition} ${topic} ${name}`,
@@ -512,7 +518,7 @@ const STATIC_LEAVE = -2; // the epoch of a static member that has stopped
 function groupState(group) {
   const { type, state, stuck } = group;
   if (stuck.length > 0) return badge("stuck", "warn");
-  if (lacksServer(group)) return badge("no server", "warn");
+  if (unservedService(group)) return badge("no server", "warn");
 
   // In Kafka, a group without members is "Empty". For a queue, that would suggest that no job waits.
   if (type === "share" && state === "Empty") return badge("no workers");
@@ -542,7 +548,7 @@ const failureColumn = (title, name) => ({
 
 const queueColumns = () => [
   { title: "Queue", order: byName,
-    cell: (q) => [link("queue", q.name), lacksServer(q) && [" ", groupState(q)]] },
+    cell: (q) => [link("queue", q.name), unservedService(q) && [" ", groupState(q)]] },
   numberColumn("Workers", (q) => q.members.length, count, true),
   sumColumn("Waiting", "waiting", count),
   sumColumn("Running", "running", count, true),

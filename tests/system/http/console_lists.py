@@ -601,6 +601,21 @@ def test_stuck_group_and_dead_service(page, bus):
             page.until(lambda: page.texts(".record pre")[:1] == ["bad"], "the record")
 
 
+def test_service_with_named_group(page, bus):
+    """The overview also leads to a dead service whose servers had a group of another name."""
+    command = bus.program("busctl"), "--socket", bus.socket, "reply", "-G", "blue", "echo"
+    server = bus.spawn(command, "server")
+    server.wait_for_line("serving echo")
+    assert bus.busctl("request", "echo", "hello").stdout.strip() == "hello"
+    assert server.stop() == 0
+
+    page.go("")
+    page.wait_for_text("The service echo (group blue) has no server.")
+    page.click("#faults a[href$=blue]")
+    page.until(lambda: page.texts(".title .badge") == ["no server"], "the service")
+    bus.busctl("topic", "delete", "echo.replies")
+
+
 # ---- HTTPS, logins and proxies ------------------------------------------------------------------
 
 
