@@ -103,7 +103,9 @@ function groupFaults(group) {
   if (service) {
     const queue = link("queue", name);
     const subject = service === name ? queue : [service, " (group ", queue, ")"];
-    return [{ id: name, text: ["The service ", subject, " has no server."] }];
+    const { lacks } = model.groupList;
+    const scope = lacks && ` in the groups ${lacks}`;
+    return [{ id: name, text: ["The service ", subject, " has no server", scope, "."] }];
   }
 
   return group.stuck.map(({ topic, partition, offset }) => ({

@@ -676,6 +676,23 @@ def test_hidden_parts(page, bus, secured):
         assert tiles(page)["Partitions"] == "≥ 1"
 
 
+def test_hidden_server(page, bus, secured):
+    """The overview does not deny a server that may be in a hidden group."""
+    secured.busctl("user", "add", "bob", stdin="password\n")
+    secured.busctl("queue", "create", "shout")
+    secured.busctl("topic", "create", "shout.replies")
+    for resource in ("-t", "shout"), ("-t", "shout.replies"), ("-g", "shout"):
+        secured.busctl("acl", "add", "-x", "bob", *resource, "-o", "describe")
+    secured.busctl("queue", "create", "other")
+
+    with visiting(page, bus, web.url(secured).replace("//", "//bob:password@")):
+        page.until(lambda: page.rows("faults"), "the fault")
+        text = "The service shout has no server in the groups that you may see."
+        assert column(page, "faults") == [text]
+    for queue in "shout", "other":
+        secured.busctl("queue", "delete", queue)
+
+
 def test_right_granted_again(page, bus, secured):
     """An open page repeats a denied request when the rights have changed."""
     secured.busctl("table", "create", "prices")
