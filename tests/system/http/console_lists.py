@@ -601,6 +601,21 @@ def test_stuck_group_and_dead_service(page, bus):
             page.until(lambda: page.texts(".record pre")[:1] == ["bad"], "the record")
 
 
+def test_service_with_named_group(page, bus):
+    """The overview also leads to a dead service whose servers had a group of another name."""
+    command = bus.program("busctl"), "--socket", bus.socket, "reply", "-G", "blue", "echo"
+    server = bus.spawn(command, "server")
+    server.wait_for_line("serving echo")
+    assert bus.busctl("request", "echo", "hello").stdout.strip() == "hello"
+    assert server.stop() == 0
+
+    page.go("")
+    page.wait_for_text("The service echo (group blue) has no server.")
+    page.click("#faults a[href$=blue]")
+    page.until(lambda: page.texts(".title .badge") == ["no server"], "the service")
+    bus.busctl("topic", "delete", "echo.replies")
+
+
 # ---- HTTPS, logins and proxies ------------------------------------------------------------------
 
 
@@ -659,6 +674,23 @@ def test_hidden_parts(page, bus, secured):
         page.go("group", name="audit")
         page.until(lambda: tiles(page).get("Lag") == "≥ 1", "a part of the lag")
         assert tiles(page)["Partitions"] == "≥ 1"
+
+
+def test_hidden_server(page, bus, secured):
+    """The overview does not deny a server that may be in a hidden group."""
+    secured.busctl("user", "add", "bob", stdin="password\n")
+    secured.busctl("queue", "create", "shout")
+    secured.busctl("topic", "create", "shout.replies")
+    for resource in ("-t", "shout"), ("-t", "shout.replies"), ("-g", "shout"):
+        secured.busctl("acl", "add", "-x", "bob", *resource, "-o", "describe")
+    secured.busctl("queue", "create", "other")
+
+    with visiting(page, bus, web.url(secured).replace("//", "//bob:password@")):
+        page.until(lambda: page.rows("faults"), "the fault")
+        text = "The service shout has no server in the groups that you may see."
+        assert column(page, "faults") == [text]
+    for queue in "shout", "other":
+        secured.busctl("queue", "delete", queue)
 
 
 def test_right_granted_again(page, bus, secured):
