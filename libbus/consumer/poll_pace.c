@@ -57,9 +57,15 @@ poll_pace_measure(struct poll_pace *pace, int64_t now_ms)
     int64_t target_ms = pace->has_overrun ? min_i64(budget_ms, pace->overrun_ms / 2) : budget_ms;
     int64_t fit = count * target_ms / spent_ms, limit = pace->limit;
 
+    /* A program may sleep or upload after only some of its polls. Smaller ones would not help, and
+     * it would fall behind for ever. So polls shrink only as far as is needed to stay a member. */
+    int64_t tolerated_ms = max_i64(budget_ms, pace->overrun_ms / 4);
+
     /* Only a full poll shows whether a larger one would fit. */
-    if (is_overrun || spent_ms > budget_ms || limit == 0)
+    if (is_overrun || limit == 0)
         limit = fit;
+    else if (spent_ms > tolerated_ms)
+        limit = count * tolerated_ms / spent_ms;
     else if (count >= limit && is_flat && !pace->has_overrun)
         limit = GROWTH_MAX * count;
     else if (count >= limit)

@@ -70,8 +70,8 @@ test_slow_loop(void)
     for (int i = 0; i < 20; i++)
         CU_ASSERT_EQUAL(poll_once(MAX), COMMIT_MS / 700);
 
-    program.record_ms = 2000;
-    CU_ASSERT_EQUAL(poll_backlog(2), COMMIT_MS / 2000);
+    program.record_ms = 20000;
+    CU_ASSERT_EQUAL(poll_backlog(2), OVERRUN_MS / 4 / 20000);
     program.record_ms = 1;
     CU_ASSERT_EQUAL(poll_backlog(4), MAX);
 }
@@ -84,7 +84,7 @@ test_quick_start(void)
         poll_once(1);
 
     program.record_ms = 700;
-    CU_ASSERT_EQUAL(poll_backlog(10), COMMIT_MS / 700);
+    CU_ASSERT_EQUAL(poll_backlog(10), 8);
     CU_ASSERT_EQUAL(program.overruns, 0);
 }
 
@@ -112,6 +112,22 @@ test_costly_batches(void)
 
     program.poll_ms = 60000;
     CU_ASSERT_EQUAL(poll_backlog(30), MAX);
+}
+
+static void
+test_pauses(void)
+{
+    /* The program sleeps or uploads after all polls but one in each period. */
+    for (int period = 2; period <= 10; period++) {
+        for (int has_timeout = 0; has_timeout <= 1; has_timeout++) {
+            start(defaults, (struct program){.has_timeout = has_timeout});
+            for (int i = 0; i < 10 * period; i++) {
+                program.poll_ms = i % period == 0 ? 1 : 60000;
+                int count = poll_once(MAX);
+                CU_ASSERT_FATAL(i <= 3 * period || count == MAX);
+            }
+        }
+    }
 }
 
 static void
@@ -170,6 +186,7 @@ static const struct unit_case cases[] = {
     {"quick single records do not admit a large poll", test_quick_start},
     {"a first poll with a timeout is full, and overruns at most once", test_timeout},
     {"batches with a high fixed cost stay large", test_costly_batches},
+    {"pauses after only some polls do not make them smaller", test_pauses},
     {"max.poll.records and commits by hand win until an overrun", test_chosen_size},
     {"a fast loop recovers from one overrun", test_one_overrun},
     {"no program that can handle one record in time keeps overrunning", test_any_cost},
