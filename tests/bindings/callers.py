@@ -310,6 +310,29 @@ def test_cluster():
 # ---- private replies ---------------------------------------------------------------------------
 
 
+def test_first_call_on_a_lagging_host():
+    """A first call waits until its host has learned of the private topic that it has caused."""
+    settings = {"socket.mode": "0666", "broker.session.timeout.ms": 60000}
+    with cluster.Cluster(3, hosts=True, settings=settings) as brokers:
+        controller = brokers.controller()
+        home, lagging = brokers.others(controller)
+        service = Service(home)
+        for topic in f"{service.name}.replies", service.name:
+            home.busctl("topic", "create", topic, "-p", 1, "-r", 1, "--memory", "4m")
+        service.define(BOTH)
+        service.serve()
+        assert service.call(WEB, host=lagging) == f"{WEB} .replies.{WEB}"
+
+        brokers.cut(controller, lagging)
+        caller = service.spawn("root", CALL.format(count=1, size=0, padding=0), lagging)
+        private = f"{service.name}.replies.root"
+        brokers.until(lambda: private in home.busctl("topic", "list", "-a").stdout, "the topic")
+        assert service.call("root") == "root .replies.root"
+
+        brokers.heal()
+        assert caller.wait() == 0, caller.tail()
+
+
 def test_private_topics_follow_service():
     """The private topics are on the host of an unreplicated service, and get replicas with it."""
     with cluster.Cluster(3) as brokers:
