@@ -78,6 +78,11 @@ def test_shared_requests(bus):
     run(bus, "shared_requests")
 
 
+def test_shared_spread(bus):
+    """Threads that share requests spread their records without a key evenly."""
+    run(bus, "shared_spread")
+
+
 def test_shared_timeout(bus):
     """While busd hangs, each of many threads gets its timeout."""
     command = [PROGRAM, "shared_timeout"]
