@@ -186,6 +186,25 @@ def test_stays_direct(bus, place):
     assert {user for user, _ in server.ran()} == {str(CALLER)}
 
 
+def test_segment_is_late(bus):
+    """A caller that lacks the newest segment sends its request via busd, instead of polling."""
+    server, caller = begin(bus)
+    other = Caller(bus)
+    for _ in range(25):
+        other.run("call('two segments on'.ljust(100_000))")
+
+    before = web.count_requests(bus, "Produce")
+    with bus.paused():
+        caller.run("sent = requester.submit('late', timeout=60)")
+        caller.begin("requester.request('expires', timeout=1)")
+        assert "TimedOut" in caller.result()[1]
+
+    assert caller.run("sent.result().value().decode()") == str(CALLER)
+    assert web.count_requests(bus, "Produce") > before
+    assert server.ran().count((str(CALLER), "late")) == 1
+    assert caller.listed() == [("direct", None)]
+
+
 @pytest.mark.parametrize("direct", ["auto", "never"])
 def test_server_gets_no_false_name(bus, direct):
     """A server with direct={direct} passes over a forged request, and its poll does not fail."""
