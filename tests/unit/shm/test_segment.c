@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Tests of segment prefaulting.
+ * Tests of segment prefaulting, and of the descriptors that caches keep.
  */
 #include "shm/segment.h"
 #include "unit/unit.h"
@@ -61,9 +61,47 @@ test_prefault_stops_at_limit(void)
     shm_segment_unref(&segment);
 }
 
+/* Opens a file twice, as a reader does if it is recycled. Returns true if `cache` has kept it. */
+static bool
+keeps_descriptor(struct shm_segment_cache *cache)
+{
+    int fd = memfd_create("segment", MFD_CLOEXEC);
+    CU_ASSERT_FATAL(fd >= 0);
+    CU_ASSERT_EQUAL_FATAL(ftruncate(fd, MIB), 0);
+    *cache = (struct shm_segment_cache){.mutex = PTHREAD_MUTEX_INITIALIZER, .keeps_fds = true};
+
+    struct shm_segment *segment;
+    CU_ASSERT_EQUAL_FATAL(shm_segment_cache_open(cache, dup(fd), MIB, false, &segment), 0);
+    shm_segment_unref(&segment);
+
+    CU_ASSERT_EQUAL_FATAL(shm_segment_cache_open(cache, fd, MIB, false, &segment), 0);
+    bool is_kept = segment->pin_fd >= 0;
+    shm_segment_unref(&segment);
+    return is_kept;
+}
+
+static void
+test_kept_descriptors_are_bounded(void)
+{
+    enum { REQUESTERS = 100 };
+    static struct shm_segment_cache caches[REQUESTERS];
+
+    /* The second round shows that a cleared cache returns its share. */
+    for (int round = 0; round < 2; round++) {
+        int kept = 0;
+        for (int i = 0; i < REQUESTERS; i++)
+            kept += keeps_descriptor(&caches[i]);
+        CU_ASSERT_EQUAL(kept, SHM_KEPT_FDS_MAX);
+
+        for (int i = 0; i < REQUESTERS; i++)
+            shm_segment_cache_clear(&caches[i]);
+    }
+}
+
 static const struct unit_case cases[] = {
     {"prefaulting grows with use", test_prefault_follows_use},
     {"prefaulting stops at the limit", test_prefault_stops_at_limit},
+    {"the caches of a process keep few descriptors", test_kept_descriptors_are_bounded},
     {NULL, NULL},
 };
 
