@@ -235,7 +235,7 @@ commit(const struct image_save *save)
         const struct metastore_change change = {.entries = all.items,
             .entry_count = entry_count,
             .replaces_all = save->replaces_all,
-            .deletions = all.items + entry_count,
+            .deletions = all.items ? all.items + entry_count : nullptr,
             .deletion_count = save->deletion_count,
             .identity = save->identity};
         rc = metastore_commit(save->metastore, &change);

@@ -455,6 +455,7 @@ level(struct planner *s, enum step step)
                 lowest = min_i32(lowest, load[b]);
         }
 
+        MUST(source >= 0);
         if (load[source] < lowest + 2)
             break;
         if (relieve(s, step, load, source, lowest))

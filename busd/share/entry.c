@@ -164,8 +164,10 @@ open_entry(struct share_group *group, const struct uuid *id, int32_t partition, 
 
     if (rc == 0 && user)
         rc = state_log_reserve((*entry)->object, user, VALUE_BYTES);
-    if (rc < 0)
+    if (rc < 0) {
         free_entry(*entry);
+        *entry = nullptr;
+    }
     return rc;
 }
 

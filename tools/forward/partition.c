@@ -437,7 +437,7 @@ copy_record(const struct topic *t, const char *source_id, const struct bus_recor
             put_header(r, &at, headers[i]);
     }
     put_header(r, &at, origin);
-    return r;
+    return r; /* NOLINT(*.StackAddressEscape): put_header() has copied `text` */
 }
 
 void

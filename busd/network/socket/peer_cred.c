@@ -24,6 +24,7 @@ read_groups(int fd, gid_t primary, struct session *session)
     socklen_t bytes = 0;
     /* Query the size first, which fails with ERANGE if there are any groups. Kernels before 4.13
      * lack SO_PEERGROUPS; only the primary group is known then. */
+    /* NOLINTNEXTLINE(*.StdCLibraryFunctions): a buffer of no bytes may be NULL */
     if (getsockopt(fd, SOL_SOCKET, SO_PEERGROUPS, NULL, &bytes) < 0 && errno != ERANGE &&
         errno != ENOPROTOOPT)
         return err_sys(errno, "SO_PEERGROUPS");

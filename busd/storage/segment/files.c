@@ -414,6 +414,7 @@ static int
 visit_unlink(void *context, int dir_fd, const char *name)
 {
     (void)context;
+    MUST(dir_fd >= 0);
     if (unlinkat(dir_fd, name, 0) < 0 && errno != ENOENT)
         return err_sys(errno, "cannot delete %s", name);
     return 0;

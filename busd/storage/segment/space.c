@@ -6,6 +6,7 @@
  */
 #include "storage/segment/space.h"
 
+#include "base/check.h"
 #include "base/clock.h"
 #include "base/disk.h"
 #include "base/err.h"
@@ -136,16 +137,19 @@ scan_directory(struct scan *scan, int parent, const char *name, int depth)
         return;
     }
 
+    int fd = dirfd(dir);
+    MUST(fd >= 0);
+
     scan->logs += depth == PARTITION_DEPTH;
     for (const struct dirent *entry; (entry = readdir(dir));) {
         struct stat status;
         if (strcmp(entry->d_name, ".") == 0 || strcmp(entry->d_name, "..") == 0 ||
-            fstatat(dirfd(dir), entry->d_name, &status, 0) < 0)
+            fstatat(fd, entry->d_name, &status, 0) < 0)
             continue;
 
         scan->bytes += (int64_t)status.st_blocks * 512;
         if (S_ISDIR(status.st_mode) && status.st_dev == scan->device && depth < SCAN_DEPTH_MAX)
-            scan_directory(scan, dirfd(dir), entry->d_name, depth + 1);
+            scan_directory(scan, fd, entry->d_name, depth + 1);
     }
     closedir(dir);
 

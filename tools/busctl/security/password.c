@@ -102,7 +102,7 @@ prompt_once(const struct ctl *ctl, FILE *terminal, const char *prompt, struct pa
     tcsetattr(fileno(terminal), TCSAFLUSH, &shown);
     sigprocmask(SIG_SETMASK, &before, NULL);
 
-    fputc('\n', terminal);
+    fputc('\n', terminal); /* NOLINT(*.Stream): a terminal has no position */
     fflush(terminal);
 
     if (!line || strchr(password->text, '\003'))
