@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Tests of segment prefaulting, and of the descriptors that caches keep.
  */
+#include "base/check.h"
 #include "shm/segment.h"
 #include "unit/unit.h"
 
@@ -14,7 +15,7 @@ static struct shm_segment *
 open_segment(void)
 {
     int fd = memfd_create("segment", MFD_CLOEXEC);
-    CU_ASSERT_FATAL(fd >= 0);
+    MUST(fd >= 0);
     CU_ASSERT_EQUAL_FATAL(ftruncate(fd, CAPACITY), 0);
     struct shm_segment *segment;
     CU_ASSERT_EQUAL_FATAL(shm_segment_open(fd, CAPACITY, true, &segment), 0);
@@ -66,7 +67,7 @@ static bool
 keeps_descriptor(struct shm_segment_cache *cache)
 {
     int fd = memfd_create("segment", MFD_CLOEXEC);
-    CU_ASSERT_FATAL(fd >= 0);
+    MUST(fd >= 0);
     CU_ASSERT_EQUAL_FATAL(ftruncate(fd, MIB), 0);
     *cache = (struct shm_segment_cache){.mutex = PTHREAD_MUTEX_INITIALIZER, .keeps_fds = true};
 
