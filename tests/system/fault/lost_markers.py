@@ -10,7 +10,11 @@ import pytest
 from wire_client import batches, connection, txn
 
 OFFSETS = "__consumer_offsets"
-SETTINGS = {"offsets.topic.num.partitions": 2, "leader.imbalance.check.interval.ms": 3600000}
+SETTINGS = {
+    "offsets.topic.num.partitions": 2,
+    "leader.imbalance.check.interval.ms": 3600000,
+    "cluster.auto.rebalance": "false",  # after a join, it would undo the moves of the cases
+}
 COMMITTED = ("-e", "-X", "isolation.level=read_committed")
 
 # The cluster that all cases share, in which `a` is the controller. running_cluster() sets these.
