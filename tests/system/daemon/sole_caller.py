@@ -396,6 +396,7 @@ def test_way_back():
         assert "cluster upgrade" in caller.reason()
 
 
+@pytest.mark.undelayed("eight slow recoveries in a row outlast the wait of an attach")
 @pytest.mark.parametrize("mode", ["batches", "field", "everything", "sizes"])
 def test_hostile_caller(bus, mode):
     """The attack '{mode}' by the caller fails no poll of a server, and no call of another user."""
