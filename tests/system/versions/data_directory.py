@@ -111,7 +111,8 @@ def opens(archive, program, new_formats=False):
     `new_formats`, there is no way back, so `program` runs again."""
     with unpacked(archive) as bus:
         env = release_sample.environment(bus)
-        bus.settings["metadata.version.max"] = 1
+        version_row = tables(bus)["rows"].get(b"V")  # metadata.version 1 has none
+        bus.settings["metadata.version.max"] = 2 if version_row else 1
         if new_formats:
             env["SHMBUS_NEW_FORMATS"] = "1"
             raised = {kind: version + 1 for kind, version in hand_written_versions(bus).items()}
@@ -171,7 +172,7 @@ def opens(archive, program, new_formats=False):
         stop()
 
         if program == THIS:  # without the limit, it raises metadata.version
-            assert b"V" not in tables(bus)["rows"]
+            assert tables(bus)["rows"].get(b"V") == version_row
             del bus.settings["metadata.version.max"]
             start(THIS)
             release_sample.expect_higher_epoch([bus], "events", env)
@@ -180,7 +181,7 @@ def opens(archive, program, new_formats=False):
 
 @pytest.mark.parametrize("name", [archive.name for archive in ARCHIVES])
 def test_opens_release(name):
-    """busd opens {name}, and then raises its metadata.version."""
+    """busd opens {name}, and then has the newest metadata.version."""
     opens(release_sample.DIRECTORY / name, THIS)
 
 
