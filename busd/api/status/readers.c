@@ -92,13 +92,16 @@ is_able_to_read(
 
 /** Returns true if a subscriber of the client needs a record before `end_offset`. */
 static bool
-needs_records(
-    struct activity *client, const struct topic_image *topic, int32_t partition, int64_t end_offset)
+needs_records(const struct api_request *r, struct activity *client, const struct topic_image *topic,
+    int32_t partition, int64_t end_offset)
 {
     const struct usage_key key = {topic->id, partition, USAGE_REPORTED};
     const struct partition_usage *usage = activity_find(client, &key);
     int32_t reading = usage ? usage->subscribers : 0;
-    if (reading > 0 && usage->needed < end_offset)
+
+    /* A member whose process is stopped loses its partitions, but cannot report that. */
+    if (reading > 0 && usage->needed < end_offset &&
+        request_now_ms(r) - client->heard_ms <= usage->silence_ms)
         return true;
 
     /* A subscriber that has yet to find the partition will start at its beginning. */
@@ -117,7 +120,7 @@ readers_check_deletion(const struct api_request *r, const struct topic_image *to
             "the topic is full, and its subscribers may have yet to reconnect to busd");
 
     for (struct activity *a = r->api->activities; a; a = a->next) {
-        if (!needs_records(a, topic, partition, end_offset) || !is_able_to_read(r, a, topic))
+        if (!needs_records(r, a, topic, partition, end_offset) || !is_able_to_read(r, a, topic))
             continue;
 
         /* As in the list of clients, the default rights do not show another user's process. */

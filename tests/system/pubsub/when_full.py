@@ -76,6 +76,30 @@ def test_member_that_was_replaced(bus):
     publisher.result()
 
 
+@pytest.mark.slow
+def test_member_that_is_stopped(bus):
+    """The publisher waits for an idle member beyond two session timeouts, but not for one whose
+    process is stopped, and which therefore cannot report that it has lost its partitions."""
+    bus.start()
+    publisher, member, successor = Program(bus), Program(bus), Program(bus)
+    publisher(WAITING)
+    member("s = Consumer({'group.id': 'g', 'session.timeout.ms': 6000}); s.subscribe(['news'])")
+    member.until("s.poll(0.01) is None and len(s.assignment())")
+    successor("s = Consumer({'group.id': 'g'}); s.subscribe(['news'])")
+    publisher("p.wait_for_subscribers()")
+    start_until_full(bus, publisher)
+
+    patient = "p = Publisher('news', {'delivery.timeout.ms': 15000}, when_full='wait')"
+    assert "has not read" in Program(bus).error(f"{patient}; publish(p, [0])")
+    assert bus.partitions("news")[0]["start_offset"] == 0
+
+    with member.stopped():
+        assert successor(
+            f"next(n for n in range({SENT}) if numbers(s, 1) == [{SENT - 1}]) < {SENT}"
+        )
+        publisher.result()
+
+
 EXCESSIVE = {
     "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(30)))",
     "a ninth pattern": "s = Subscriber(*(f'^m{n}' for n in range(8))); s.subscribe('^ne')",
