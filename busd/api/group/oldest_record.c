@@ -10,6 +10,7 @@
 #include "controller/controller.h"
 #include "metadata/image.h"
 #include "partition/log_cache.h"
+#include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "record/batch_header.h"
 #include "record/transactions.h"
@@ -47,14 +48,10 @@ check_aborted(void *context, const struct aborted_txn *txn)
 }
 
 static struct oldest_record
-read_log(const struct cached_log *log, int64_t offset)
+find_record(const struct cached_log *log, const struct log_bounds *bounds, int64_t offset)
 {
-    struct log_bounds bounds;
-    if (log_bounds(log->log, &bounds) < 0)
-        return unknown;
-
     struct first_batch first;
-    struct log_read_options options = {.offset = max_i64(offset, bounds.start_offset),
+    struct log_read_options options = {.offset = max_i64(offset, bounds->start_offset),
         .max_bytes = 1,
         .isolation = LOG_READ_STABLE,
         .at_least_one = true,
@@ -66,7 +63,7 @@ read_log(const struct cached_log *log, int64_t offset)
     for (int i = 0; i < SKIPPED_BATCHES_MAX; i++) {
         struct log_slice slice;
         first = (struct first_batch){};
-        if (options.offset >= bounds.stable_offset)
+        if (options.offset >= bounds->stable_offset)
             return none;
         if (log_read(log->log, &options, &slice) != LOG_READ_OK)
             break;
@@ -76,11 +73,25 @@ read_log(const struct cached_log *log, int64_t offset)
 
         const struct batch_header *batch = &first.header;
         if (!first.is_aborted && !(batch->attributes & BATCH_ATTR_CONTROL) && batch->count > 0)
-            return (struct oldest_record){max_i64(options.offset, batch->base_offset),
-                max_i64(batch->max_timestamp, -1), log->replays};
+            return (struct oldest_record){.offset = max_i64(options.offset, batch->base_offset),
+                .timestamp_ms = max_i64(batch->max_timestamp, -1),
+                .replays = log->replays};
         options.offset = batch_next_offset(batch);
     }
     return unknown;
+}
+
+static struct oldest_record
+read_log(const struct cached_log *log, const struct topic_image *topic, int64_t offset)
+{
+    struct log_bounds bounds;
+    if (log_bounds(log->log, &bounds) < 0)
+        return unknown;
+
+    struct oldest_record record = find_record(log, &bounds, offset);
+    int64_t deleted = loss_marks_deleted_offset(log->cache, &topic->id, log->partition, INT64_MAX);
+    record.follows_deletion = deleted > 0 && deleted >= bounds.start_offset;
+    return record;
 }
 
 bool
@@ -98,7 +109,7 @@ oldest_record_read(const struct api *api, const struct topic_image *topic, int32
     if (info->leader != image->local_node) {
         bool is_readable = offset >= 0 && log && log->replica && replica_is_readable(log);
         if (is_readable)
-            *record = read_log(log, offset);
+            *record = read_log(log, topic, offset);
         return is_readable;
     }
 
@@ -108,7 +119,7 @@ oldest_record_read(const struct api *api, const struct topic_image *topic, int32
         max_i64(offset, stats.start_offset) >= stats.end_offset)
         *record = none;
     else if (replication_get_leader_log(api->deps.replication, topic, partition, &log) == 0)
-        *record = read_log(log, offset);
+        *record = read_log(log, topic, offset);
     return true;
 }
 
@@ -137,7 +148,8 @@ oldest_record_serve(
             oldest_record_read(api, topic, place->partition, place->offset, &record);
         records[i] = (struct group_oldest_result_record){.offset = record.offset,
             .timestamp = record.timestamp_ms,
-            .replays = (int32_t)record.replays};
+            .replays = (int32_t)record.replays,
+            .follows_deletion = record.follows_deletion};
     }
 
     peer_call_respond(api->deps.calls, caller, 0,
@@ -232,7 +244,7 @@ end_call(struct leader_queries *leader)
         struct oldest_record record = unknown;
         if (i < result->records_count)
             record = (struct oldest_record){result->records[i].offset, result->records[i].timestamp,
-                (uint32_t)result->records[i].replays};
+                (uint32_t)result->records[i].replays, result->records[i].follows_deletion};
         if (leader->sent[i])
             complete(leader->sent[i], &record);
     }

@@ -335,3 +335,20 @@ def test_cluster():
             overtake(leader, publisher)
         first, lost = subscriber("numbers(s, 1)[0], s.lost_messages()")
         assert lost == first > 0
+
+
+def test_deletion_in_a_cluster():
+    """A broker without a replica does not report as a loss what an operator has deleted."""
+    with cluster.Cluster(2, settings=web.LISTENER) as brokers:
+        brokers.node(1).busctl("topic", "create", "news", "-r", 1)
+        leader = brokers.leader("news")
+        host = brokers.others(leader)[0]
+        publisher, member = Program(leader), Program(host)
+        publisher("p = Publisher('news'); publish(p, range(10))")
+        leader.busctl("group", "reset", "g", "news", "--to", "offset", 1, "--execute")
+        leader.busctl("topic", "delete-records", "news", "--before", 9, "--yes")
+
+        member(JOIN)
+        assert member("numbers(s, 1)") == [9]
+        harness.until(lambda: metric(host) > 0, "the report")
+        assert host.problem("subscriber_overtaken") == ""
