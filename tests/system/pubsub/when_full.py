@@ -94,9 +94,7 @@ def test_member_that_is_stopped(bus):
     assert bus.partitions("news")[0]["start_offset"] == 0
 
     with member.stopped():
-        assert successor(
-            f"next(n for n in range({SENT}) if numbers(s, 1) == [{SENT - 1}]) < {SENT}"
-        )
+        assert successor(f"any(numbers(s, 1) == [{SENT - 1}] for _ in range({SENT}))")
         publisher.result()
 
 
