@@ -153,6 +153,7 @@ class Week:
         metrics = host.run(f"{as_user('prometheus')} python3", stdin=SCRAPE).stdout
         assert "shmbus_data_used_bytes" in metrics, metrics
 
+        host.run("shmbusctl topic create frames --memory 64m")
         host.run("echo frame | shmbusctl produce frames")
         self.follow("Removing everything", host=host)
         assert host.run("find /dev/shm /var/lib -name 'shmbus*'").stdout == ""
