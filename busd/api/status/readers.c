@@ -90,6 +90,18 @@ is_able_to_read(
 
 /* ---- when.full=wait -------------------------------------------------------------------------- */
 
+/**
+ * A member whose process is stopped loses its partitions, but cannot report that, so only its
+ * silence shows it. The reports of a running member may be waiting behind an earlier request.
+ */
+static bool
+is_stopped_member(
+    const struct api_request *r, const struct activity *client, const struct partition_usage *usage)
+{
+    return request_now_ms(r) - client->heard_ms > usage->silence_ms &&
+           client->session->request_count == 0;
+}
+
 /** Returns true if a subscriber of the client needs a record before `end_offset`. */
 static bool
 needs_records(const struct api_request *r, struct activity *client, const struct topic_image *topic,
@@ -98,10 +110,7 @@ needs_records(const struct api_request *r, struct activity *client, const struct
     const struct usage_key key = {topic->id, partition, USAGE_REPORTED};
     const struct partition_usage *usage = activity_find(client, &key);
     int32_t reading = usage ? usage->subscribers : 0;
-
-    /* A member whose process is stopped loses its partitions, but cannot report that. */
-    if (reading > 0 && usage->needed < end_offset &&
-        request_now_ms(r) - client->heard_ms <= usage->silence_ms)
+    if (reading > 0 && usage->needed < end_offset && !is_stopped_member(r, client, usage))
         return true;
 
     /* A subscriber that has yet to find the partition will start at its beginning. */

@@ -156,6 +156,19 @@ def test_subscribers_of_one_connection(bus):
         publisher("publish(p, [0])")
 
 
+def test_member_behind_a_waiting_request(bus):
+    """A silent member is still awaited while busd holds a request that its reports must follow."""
+    bus.start()
+    publisher = Program(bus)
+    publisher(f"{WAITING}; {IMPATIENT}; publish(p, range({KEPT}))")
+
+    with wire.Client(bus.socket) as client:
+        call(client, "ReportPositions", topic="news", position=0, needs_all=1, silence_ms=1)
+        client.send(1, 4, wire.fetch("news", KEPT, wait_ms=120000))
+        bus.partitions("news")  # busd reads the Fetch before it accepts this connection
+        assert "has not read" in publisher.error("publish(impatient, [0])")
+
+
 def test_stopped_subscriber(bus):
     """A stopped subscriber is named after the timeout, and stalls no other publisher."""
     bus.start()
