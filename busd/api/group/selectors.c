@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * Stores and matches the names and patterns of subscribers; see selectors.h.
  */
-#include "api/status/selectors.h"
+#include "api/group/selectors.h"
 
 #include "api/group/pattern.h"
 #include "base/math.h"

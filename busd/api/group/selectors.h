@@ -7,8 +7,8 @@
  *
  * Thread: event loop. No function blocks.
  */
-#ifndef API_STATUS_SELECTORS_H
-#define API_STATUS_SELECTORS_H
+#ifndef API_GROUP_SELECTORS_H
+#define API_GROUP_SELECTORS_H
 
 #include <stdbool.h>
 #include <stddef.h>
