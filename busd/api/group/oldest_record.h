@@ -18,9 +18,9 @@ enum { OLDEST_QUERY_TIMEOUT_MS = 1000 };
 /** The first record from some offset on that is no marker, and in no open or aborted transaction.
  */
 struct oldest_record {
-    int64_t offset;       /* or OLDEST_NONE, or OLDEST_UNKNOWN */
-    int64_t timestamp_ms; /* the largest in its batch, or -1 */
-    uint32_t replays;     /* see oldest_record_note_rewind(); only for the offset -1 */
+    int64_t offset;        /* or OLDEST_NONE, or OLDEST_UNKNOWN */
+    int64_t timestamp_ms;  /* the largest in its batch, or -1 */
+    uint32_t replays;      /* see oldest_record_note_rewind(); only for the offset -1 */
     bool follows_deletion; /* the log is open, and starts where DeleteRecords has left it */
 };
 

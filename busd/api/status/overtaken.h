@@ -11,8 +11,8 @@ struct usage_key;
 
 /**
  * Records in the session's activity that its reader of a partition has lost records, unless
- * DeleteRecords has removed them. Only a replica knows that, so a broker without one records the loss
- * once the leader has responded, or has failed to. Blocks: like oldest_record_read().
+ * DeleteRecords has removed them. Only a replica knows that, so a broker without one records the
+ * loss once the leader has responded, or has failed to. Blocks: like oldest_record_read().
  */
 void overtaken_mark(const struct api_request *r, const struct usage_key *key);
 
