@@ -20,7 +20,7 @@ struct in_hand {
     _Atomic int64_t first_offset, last_offset;
 
     /* Only for the owner, whose final leave follows the end of the readers. */
-    bool is_idle; /* the last poll has returned neither records nor an error */
+    bool is_finished; /* the last poll has returned no error, and no record that is unhandled */
     struct consumer_group_heartbeat_request_position kept; /* see in_hand_keep() */
 };
 
@@ -59,8 +59,12 @@ void in_hand_disown(const struct in_hand *in_hand, struct positions *positions);
 void in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
     struct arena *arena, struct consumer_group_heartbeat_request *request);
 
-/** Remembers the records in hand if they are of `reader`, which is about to end. Thread: owner. */
-void in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader);
+/**
+ * Remembers the records in hand if they are of `reader`, which is about to end. The program has
+ * handled those before `handled_end`. Thread: owner.
+ */
+void in_hand_keep(
+    struct in_hand *in_hand, const struct position_entry *reader, int64_t handled_end);
 
 /** Adds how the last poll has ended to the final leave, which borrows that. Thread: owner. */
 void in_hand_put_last_poll(

@@ -75,6 +75,7 @@ find_record(const struct cached_log *log, const struct log_bounds *bounds, int64
         if (!first.is_aborted && !(batch->attributes & BATCH_ATTR_CONTROL) && batch->count > 0)
             return (struct oldest_record){.offset = max_i64(options.offset, batch->base_offset),
                 .timestamp_ms = max_i64(batch->max_timestamp, -1),
+                .end_offset = bounds->stable_offset,
                 .replays = log->replays};
         options.offset = batch_next_offset(batch);
     }
@@ -148,6 +149,7 @@ oldest_record_serve(
             oldest_record_read(api, topic, place->partition, place->offset, &record);
         records[i] = (struct group_oldest_result_record){.offset = record.offset,
             .timestamp = record.timestamp_ms,
+            .end_offset = record.end_offset,
             .replays = (int32_t)record.replays,
             .follows_deletion = record.follows_deletion};
     }
@@ -244,7 +246,8 @@ end_call(struct leader_queries *leader)
         struct oldest_record record = unknown;
         if (i < result->records_count)
             record = (struct oldest_record){result->records[i].offset, result->records[i].timestamp,
-                (uint32_t)result->records[i].replays, result->records[i].follows_deletion};
+                result->records[i].end_offset, (uint32_t)result->records[i].replays,
+                result->records[i].follows_deletion};
         if (leader->sent[i])
             complete(leader->sent[i], &record);
     }

@@ -20,6 +20,7 @@ enum { OLDEST_QUERY_TIMEOUT_MS = 1000 };
 struct oldest_record {
     int64_t offset;        /* or OLDEST_NONE, or OLDEST_UNKNOWN */
     int64_t timestamp_ms;  /* the largest in its batch, or -1 */
+    int64_t end_offset;    /* the last stable offset, if there is a record */
     uint32_t replays;      /* see oldest_record_note_rewind(); only for the offset -1 */
     bool follows_deletion; /* the log is open, and starts where DeleteRecords has left it */
 };

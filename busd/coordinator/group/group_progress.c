@@ -226,14 +226,10 @@ group_progress_leave(struct group_progress *progress, const struct progress_plac
 }
 
 void
-group_progress_leave_elsewhere(
-    struct group_progress *progress, const struct progress_place *place, bool is_idle)
+group_progress_excuse(struct group_progress *progress, const struct progress_place *place)
 {
-    /* A script with one poll does not get to most partitions, and a job that never commits reads
-     * the whole log in each run. Neither has failed. But in a group that does commit, an idle
-     * member may have failed to store the records that it had collected. */
     struct progress_partition *p = find(progress, place);
-    if (p && (!is_idle || place->committed < 0))
+    if (p)
         p->start_count = 0;
 }
 
@@ -314,7 +310,15 @@ group_progress_reach(
     struct group_progress *progress, const struct progress_place *place, int64_t offset)
 {
     struct progress_partition *p = find(progress, place);
-    for (struct hang *hang = p ? p->hangs : nullptr, *next; hang; hang = next) {
+    if (!p)
+        return;
+
+    /* A program that loads a cache never commits, and may be killed at any time. If it has finished
+     * all that waited at its start, none of those records has ended its predecessors. */
+    if (place->committed < 0 && offset >= p->last_start.end)
+        p->start_count = 0;
+
+    for (struct hang *hang = p->hangs, *next; hang; hang = next) {
         next = hang->next;
         if (hang->offset < offset)
             remove_hang(progress, p, hang);

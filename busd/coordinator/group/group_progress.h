@@ -59,6 +59,7 @@ void group_progress_end_member(struct group_progress *progress, uint64_t number)
 struct progress_start {
     int64_t record; /* the offset of the first unread record; negative if none is known */
     int64_t age_ms; /* of that record, or 0 */
+    int64_t end;    /* the offset after the last record that waits */
     /* Without a commit, a Kafka client may just as well begin at the end of the log. Its start then
      * counts only if `replays` has changed, which is how often such clients have read from the
      * beginning. */
@@ -76,11 +77,10 @@ void group_progress_reach(
     struct group_progress *progress, const struct progress_place *place, int64_t offset);
 
 /**
- * Records that the member of a partition leaves with none of its records in hand. If `is_idle`, its
- * last poll has returned nothing, and otherwise records of another partition.
+ * Records that the member of a partition leaves without having failed there. Its last poll has
+ * returned records of another partition or, in a group without a commit, it has handled that poll.
  */
-void group_progress_leave_elsewhere(
-    struct group_progress *progress, const struct progress_place *place, bool is_idle);
+void group_progress_excuse(struct group_progress *progress, const struct progress_place *place);
 
 /** Records that the member of a partition leaves, instead of vanishing as in a crash. */
 void group_progress_leave(struct group_progress *progress, const struct progress_place *place);

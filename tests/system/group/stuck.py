@@ -8,12 +8,23 @@ import time
 import cluster
 import cluster_load
 import harness
+import programs
 import pytest
 import web
 from group_member import poll_until, subscribed
 
 SETTINGS = {"offsets.topic.num.partitions": 1, "cluster.auto.rebalance": "false"}
 HOUR_S = 3600
+
+SCRIPT = """
+def take_one(group, fails):
+    settings = {"group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest"}
+    with shmbus.Consumer(settings) as consumer:
+        consumer.subscribe(["t"])
+        assert consumer.poll(60)
+        if fails:
+            raise KeyError
+"""
 
 
 @pytest.fixture(scope="module")
@@ -112,6 +123,7 @@ def test_named(brokers):
         member.do("seek first 0 0")
         member.read.clear()
         poll_until(lambda: member.read, member)
+        member.do("seek first 0 0")  # as a binding does after an exception
         member.end()
         return len(re.findall("(hung|crash|fails) in", first.problem("stuck_groups"))) == 3
 
@@ -126,6 +138,46 @@ def test_named(brokers):
     for group, topic in ("hung", "t"), ("crash", "t"), ("fails", "first"):
         harness.until(lambda: not first.json("group", "describe", group)[0]["member_count"], group)
         first.busctl("group", "reset", group, topic, "--to", "end", "--execute")
+    first.wait_problem("stuck_groups", present=False)
+
+
+@pytest.mark.slow
+@programs.with_programs
+def test_never_commits(brokers):
+    """Of the programs that start often and never commit, health names only the one that fails."""
+    first, second, _ = brokers
+    script = programs.Program(second, 0)
+    script.run(f"exec({SCRIPT!r})")
+
+    def read_all(group):
+        settings = f"group.id={group}", "auto.offset.reset=earliest", "session.timeout.ms=6000"
+        member = subscribed(second, *settings)
+        poll_until(lambda: len(member.read) == 5, member)
+        return member
+
+    def heartbeats():
+        return web.count_requests(first, "ConsumerGroupHeartbeat")
+
+    def restart_all():
+        read_all("peek").end()
+        script.run("take_one('script', fails=False)")
+
+        # The first heartbeats that end may have been sent before the last poll.
+        cache = read_all("cache")
+        cache.do("poll 10")
+        enough = heartbeats() + 3
+        poll_until(lambda: heartbeats() >= enough, cache)
+        cache.process.kill()
+
+        script.begin("take_one('raises', fails=True)")
+        assert "KeyError" in script.result()[1]
+        return first.problem("stuck_groups")
+
+    harness.until(restart_all, "a group", seconds=2 * harness.TIMEOUT_S)
+    message = restart_all()
+    assert re.findall(r"(\w+) in t:0", message) == ["raises"], message
+
+    first.busctl("group", "reset", "raises", "t", "--to", "end", "--execute")
     first.wait_problem("stuck_groups", present=False)
 
 

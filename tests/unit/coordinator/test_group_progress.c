@@ -175,23 +175,26 @@ test_jobs(void)
         expect_fine();
     }
 
-    /* Each run reads the whole log, and never commits. */
-    begin(-1);
+    /* Each run leaves without a failure in this partition. */
     for (int i = 0; i < 10; i++) {
-        restart(1, 20000, (struct progress_start){.record = 0});
+        restart(1, 20000, (struct progress_start){.record = 30});
         expect_fine();
-        group_progress_leave_elsewhere(&progress, &place, true);
+        group_progress_excuse(&progress, &place);
     }
 
-    /* Each run polls once, in another partition. One that reads everything must commit, though. */
-    for (int is_idle = 0; is_idle <= 1; is_idle++) {
-        begin(3);
-        for (int i = 0; i < 10; i++) {
-            restart(1, 20000, (struct progress_start){.record = 3});
-            group_progress_leave_elsewhere(&progress, &place, is_idle);
+    /* Each run is killed. One that has finished all records must commit, if its group ever has. */
+    for (int64_t committed = -1; committed <= 0; committed++)
+        for (int64_t reached = 8; reached <= 9; reached++) {
+            begin(committed);
+            for (int i = 0; i < 10; i++) {
+                restart(1, 20000, (struct progress_start){.record = 0, .end = 9});
+                group_progress_reach(&progress, &place, reached);
+            }
+            if (committed < 0 && reached == 9)
+                expect_fine();
+            else
+                expect(PROGRESS_REPEATING, 0, 10);
         }
-        expect(is_idle ? PROGRESS_REPEATING : PROGRESS_FINE, is_idle ? 3 : 0, is_idle ? 10 : 0);
-    }
     begin(0);
 }
 

@@ -89,7 +89,7 @@ join(const char *group)
 }
 
 static void
-leave(const char *group, int64_t offset, int64_t in_hand, bool is_idle)
+leave(const char *group, int64_t offset, int64_t in_hand, bool is_finished)
 {
     struct consumer_group_heartbeat_request_position position = {
         .topic_id = api_fixture_topic_id(&f, "t"), .offset = offset, .in_hand = in_hand};
@@ -97,7 +97,7 @@ leave(const char *group, int64_t offset, int64_t in_hand, bool is_idle)
         .member_epoch = -1,
         .positions = &position,
         .positions_count = 1,
-        .is_idle = is_idle});
+        .is_finished = is_finished});
 }
 
 static void
@@ -180,10 +180,10 @@ static void
 test_no_commit(void)
 {
     static const struct {
-        bool is_kafka, from_beginning, is_idle, is_named;
+        bool is_kafka, from_beginning, is_finished, is_named;
     } rows[] = {
         {.from_beginning = true, .is_named = true},
-        {.from_beginning = true, .is_idle = true},
+        {.from_beginning = true, .is_finished = true},
         {.from_beginning = false},
         {.is_kafka = true, .from_beginning = true, .is_named = true},
         {.is_kafka = true},
@@ -198,10 +198,29 @@ test_no_commit(void)
             if (rows[i].from_beginning)
                 fetch_records(0);
             fetch_records(5);
-            leave("g", -1, 0, rows[i].is_idle);
+            leave("g", -1, 0, rows[i].is_finished);
         }
         expect_report(
             OWNER, rows[i].is_named ? "g in t:0 at offset 0 (4 members have started there" : NULL);
+        api_fixture_fini(&f);
+    }
+}
+
+static void
+test_finished_member(void)
+{
+    /* Only a member that has never committed is taken for one that need not. */
+    for (int has_commit = 0; has_commit <= 1; has_commit++) {
+        begin(false);
+        if (has_commit)
+            commit("g", 0);
+        for (int run = 0; run < 4; run++) {
+            api_fixture_advance(&f, 10000);
+            join("g");
+            fetch_offset(MEMBER, "g", true);
+            leave("g", 0, 1, true);
+        }
+        expect_report(OWNER, has_commit ? "g in t:0 at offset 0 (4 members" : NULL);
         api_fixture_fini(&f);
     }
 }
@@ -302,6 +321,8 @@ static const struct unit_case cases[] = {
     {"names a hung libbus member, its record and the command", test_hung},
     {"names a Kafka member that leaves where it has started", test_kafka_hung},
     {"names members that end before the first commit, if they read old records", test_no_commit},
+    {"does not name a member that has never committed, and closes after its work",
+        test_finished_member},
     {"does not name a script that reads one record each minute, and never commits",
         test_script_from_cron},
     {"a group without offsets does not expire between the restarts of its member",
