@@ -50,29 +50,38 @@ add_peer(struct replication *r, int32_t node)
 }
 
 bool
-peer_is_unstable(const struct replication *r, const struct replication_peer *peer)
+peer_is_unstable(const struct replication_peer *peer, int64_t now_ms)
 {
-    return replication_now_ms(r) < peer->unstable_until_ms;
+    return now_ms < peer->unstable_until_ms;
 }
 
-/* After a short-lived connection, the link is unstable until the next one has lasted. */
-static void
-track_stability(const struct replication *r, struct replication_peer *peer, bool is_open)
+void
+peer_track_stability(struct replication_peer *peer, const struct uuid *incarnation, int64_t now_ms,
+    int64_t stable_ms)
 {
-    int64_t now_ms = replication_now_ms(r);
-    int64_t stable_ms =
-        quorum_link_stable_ms(settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS));
-    if (is_open ? peer_is_unstable(r, peer) : now_ms - peer->opened_ms < stable_ms)
+    /* A connection that has ended with the peer's process says nothing about the link. This broker
+     * would be blamed for it, as the one that has dialed. */
+    if (incarnation && !uuid_equal(incarnation, &peer->incarnation))
+        peer->unstable_until_ms = 0;
+
+    /* After a short-lived connection, the link is unstable until the next one has lasted. */
+    if (incarnation ? peer_is_unstable(peer, now_ms) : now_ms - peer->opened_ms < stable_ms)
         peer->unstable_until_ms = now_ms + stable_ms;
-    if (is_open)
+    if (incarnation) {
         peer->opened_ms = now_ms;
+        peer->incarnation = *incarnation;
+    }
 }
 
-/* Ends all fetches of the old connection, in one direction. `connection` is the new one, or 0. */
+/* Ends all fetches of the old connection, in the direction of one that has opened or closed. */
 static void
 set_connection(
-    struct replication *r, struct replication_peer *peer, bool outbound, uint64_t connection)
+    struct replication *r, struct replication_peer *peer, const struct transport_event *e)
 {
+    bool outbound = e->outbound;
+    uint64_t connection = e->type == TRANSPORT_CONNECTED ? e->connection : 0;
+    int64_t session_ms = settings_int(&r->image->settings, BROKER_BROKER_SESSION_TIMEOUT_MS);
+
     /* This broker fetches on the outbound connection, as a follower or for a mirror. It serves the
      * fetches of the peer on the inbound one. The time at which the outbound connection is lost
      * lets requests for the peer's partitions wait for the fail-over that may follow. */
@@ -80,7 +89,8 @@ set_connection(
         peer->closed_ms = replication_now_ms(r);
     *(outbound ? &peer->outbound : &peer->inbound) = connection;
     if (outbound)
-        track_stability(r, peer, connection != 0);
+        peer_track_stability(peer, connection ? &e->incarnation : nullptr, replication_now_ms(r),
+            quorum_link_stable_ms(session_ms));
 
     if (outbound)
         mirrors_on_disconnect(r, peer->node);
@@ -194,10 +204,8 @@ on_event(struct replication *r, const struct transport_event *event)
 
     switch (event->type) {
     case TRANSPORT_CONNECTED:
-        set_connection(r, peer, event->outbound, event->connection);
-        break;
     case TRANSPORT_CLOSED:
-        set_connection(r, peer, event->outbound, 0);
+        set_connection(r, peer, event);
         break;
     case TRANSPORT_MESSAGE:
         on_message(r, peer, event);

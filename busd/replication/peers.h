@@ -6,6 +6,7 @@
 #ifndef REPLICATION_PEERS_H
 #define REPLICATION_PEERS_H
 
+#include "protocol/schema.h"
 #include "raft/delay.h"
 #include "replication/throttle.h"
 
@@ -26,6 +27,7 @@ struct replication_peer {
     int64_t rights_epoch;            /* that it enforces, as of its last fetch */
     int64_t sent_rights_epoch;       /* in the last fetch from this broker */
     int64_t opened_ms;               /* when `outbound` was last opened */
+    struct uuid incarnation;         /* of the peer's process at that time */
     int64_t closed_ms;               /* when it was last closed, or 0 */
     int64_t unstable_until_ms;       /* see peer_is_unstable() */
     struct delay_history commit_delay; /* that it causes as a follower */
@@ -33,7 +35,14 @@ struct replication_peer {
 };
 
 /** Returns true if the outbound connections to a broker open, but have recently not lasted. */
-bool peer_is_unstable(const struct replication *r, const struct replication_peer *peer);
+bool peer_is_unstable(const struct replication_peer *peer, int64_t now_ms);
+
+/**
+ * Records that the outbound connection has opened to the process `incarnation` or, if that is NULL,
+ * has closed. A connection has lasted after `stable_ms`.
+ */
+void peer_track_stability(struct replication_peer *peer, const struct uuid *incarnation,
+    int64_t now_ms, int64_t stable_ms);
 
 /** Handles the events of the transport for one time slice. This is receive_task. */
 void peers_receive(void *context);

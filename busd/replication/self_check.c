@@ -100,7 +100,7 @@ find_broken_links(struct replication *r, struct fault_report *report)
     for (size_t i = 0; i < r->image->node_count; i++) {
         int32_t node = r->image->nodes[i].id;
         const struct replication_peer *peer = replication_find_peer(r, node);
-        bool is_unstable = peer && peer_is_unstable(r, peer);
+        bool is_unstable = peer && peer_is_unstable(peer, replication_now_ms(r));
         if (node != r->image->local_node && (!peer || !peer->outbound || is_unstable))
             report->links[report->link_count++] =
                 (struct peer_heartbeat_broken_link){.node_id = node, .is_unstable = is_unstable};

@@ -56,6 +56,7 @@ struct members {
 struct transport {
     struct sim_host *host;
     struct transport_peer self;
+    struct uuid incarnation;
     struct members members;
     struct transport_revocation revocations[TRANSPORT_REVOCATIONS_MAX];
     size_t revocation_count;
@@ -166,7 +167,9 @@ open_endpoint(struct transport *t, struct endpoint *end, const struct transport 
     end->opened_ms = end->heard_ms = sim_now();
     end->awaits_window = false;
     memcpy(end->key, peer->self.key, sizeof end->key);
-    add_event(t, end, new_frame(end, TRANSPORT_CONNECTED));
+    struct peer_frame *frame = new_frame(end, TRANSPORT_CONNECTED);
+    frame->event.incarnation = peer->incarnation;
+    add_event(t, end, frame);
 }
 
 /* ---- the network ----------------------------------------------------------------------------- */
@@ -294,7 +297,7 @@ receive(struct transport *t, struct endpoint *end)
     }
 
     for (struct peer_frame *frame;
-         is_open && (frame = end->held) && !sim_fault_lasts(frame->due_ms);) {
+        is_open && (frame = end->held) && !sim_fault_lasts(frame->due_ms);) {
         DL_DELETE(end->held, frame);
         add_event(t, end, frame);
     }
@@ -409,6 +412,9 @@ sim_transport_new(const uint8_t key[PEER_KEY_BYTES])
     struct sim_host *host = sim_host_current();
     struct transport *t = transports[host->node] = calloc(1, sizeof *t);
     MUST(t);
+    static uint64_t created;
+    created++;
+    memcpy(t->incarnation.b, &created, sizeof created);
     t->host = host;
     t->self = (struct transport_peer){.node = host->node, .host = "host", .port = host->node};
     memcpy(t->self.key, key, PEER_KEY_BYTES);
