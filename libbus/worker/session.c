@@ -228,6 +228,12 @@ max_wait_ms(enum session_request kind)
 static int
 start_request(struct session *session, enum session_request kind, int max_records, int64_t now_ns)
 {
+    /* This connection can reach a restarted busd before the primary one, and only that one marks
+     * the mappings as stale. If /dev/shm was emptied, the old log has other jobs at the same
+     * offsets. */
+    struct bus *bus = session->context->readers->bus;
+    bool in_place = conn_is_connected(bus->conn) && !attachment_layout_differs(bus);
+
     const struct settings *settings = session->context->readers->settings;
     struct share_fetch_request request = {.group_id = settings->group_id,
         .member_id = session->context->member_id,
@@ -239,7 +245,7 @@ start_request(struct session *session, enum session_request kind, int max_record
         .no_wait = kind != SESSION_CONFIRM,
         .start_at = settings->auto_offset_reset == SETTING_RESET_EARLIEST ? SHARE_START_EARLIEST
                                                                           : SHARE_START_LATEST,
-        .in_place = !attachment_layout_differs(session->context->readers->bus),
+        .in_place = in_place,
         .may_claim = true,
         .is_server = session->context->is_server,
         .may_take = worker_pages_are_wanted(session->context, now_ns)};

@@ -357,6 +357,30 @@ def test_crashes_under_traffic(bus):
     caller.wait_direct()
 
 
+def test_shm_is_emptied(bus):
+    """A request that waits for a killed busd runs, although /dev/shm is emptied meanwhile."""
+    define(bus, service(CALLER))
+    server, caller = Server(bus), Caller(bus)
+    caller.wait_direct()
+
+    # The request gets the offset of an answered one. Among many servers, the first to fetch it may
+    # have yet to restore its other connection, and still map the old log.
+    server.run("for _ in range(15): threading.Thread(target=serve, daemon=True).start()")
+    harness.until(lambda: len(server.files("/s-0/0", "r--s")) >= 16, "the servers to attach")
+    answered = server.ran()
+    directory = bus.memory_partition_dir("s")
+    bus.kill()
+    harness.until(lambda: not caller.run("requester.connected"), "the disconnection")
+    caller.run("sent = requester.submit('waits', timeout=60)")
+    caller.begin("requester.request('expires', timeout=2)")  # meanwhile, the backoffs diverge
+    assert "TimedOut" in caller.result()[1]
+    shutil.rmtree(next(path for path in directory.parents if path.name.startswith("shmbus-")))
+
+    bus.start()
+    harness.until(lambda: server.ran() != answered, "a request")
+    assert server.ran() == [*answered, (str(CALLER), "waits")]
+
+
 def test_old_reader(bus):
     """An old libbus keeps the caller via busd if it was there first, and otherwise must fetch."""
     define(bus, service(CALLER))
@@ -432,6 +456,28 @@ def small_shm():
         subprocess.run(["umount", "--lazy", "/dev/shm"], check=True)
 
 
+def fill_shm():
+    with open("/dev/shm/filler", "wb", buffering=0) as filler, pytest.raises(OSError):
+        while True:
+            filler.write(bytes(1 << 20))
+
+
+def test_call_of_root_in_full_shm():
+    """If root's request has no space, only that one fails."""
+    with small_shm(), harness.Bus() as bus:
+        bus.start()
+        server, caller = begin(bus)
+        root = Caller(bus, 0)
+        fill_shm()
+        root.begin("call('refused')")
+        assert "free some space in /dev/shm" in root.result()[1]
+        assert caller.call("beside") == str(CALLER)
+
+        os.unlink("/dev/shm/filler")
+        assert root.call("later") == "root"
+        assert ("root", "refused") not in server.ran()
+
+
 def test_full_shm():
     """In a full /dev/shm, neither a reader nor the crash of a server loses a waiting request."""
     with small_shm(), harness.Bus(settings=web.LISTENER) as bus:
@@ -441,9 +487,7 @@ def test_full_shm():
         caller.run("waiting = [requester.submit(str(i), timeout=60) for i in range(20)]")
         harness.until(lambda: bus.partitions("s")[0]["end_offset"] == 22, "the requests")
 
-        with open("/dev/shm/filler", "wb", buffering=0) as filler, pytest.raises(OSError):
-            while True:
-                filler.write(bytes(1 << 20))
+        fill_shm()
         for read in READERS.values():
             assert read(bus).count(str(CALLER)) >= 22
 
