@@ -60,6 +60,12 @@ int batch_reader_crc(struct batch_reader *reader, int64_t position, int64_t end,
 /** Verifies the CRC of the current batch. Returns 1 if it matches, 0 if not, or a read error. */
 int batch_reader_crc_ok(struct batch_reader *reader);
 
+/**
+ * Returns true if the current batch, which has more offsets than records, evidently has those of
+ * later batches.
+ */
+bool batch_reader_claims_later_offsets(const struct batch_reader *reader);
+
 /** The offsets that batch_reader_resync() accepts. */
 struct offset_bounds {
     int64_t min_offset; /* lower bound, used if no batch has been read yet */

@@ -590,6 +590,37 @@ write_to_first_log(struct storage_fixture *fixture, const void *bytes, size_t n,
     close(fd);
 }
 
+/* A direct writer has published one offset, in a batch with a valid CRC that claims more. */
+static void
+test_overlapping_batch(void)
+{
+    static const int32_t deltas[] = {3, 1024};
+    for (size_t i = 0; i < sizeof deltas / sizeof *deltas; i++) {
+        struct storage_fixture fixture;
+        fixture_init(&fixture);
+        CU_ASSERT_EQUAL_FATAL(fixture_open(&fixture), 0);
+        for (int n = 0; n < 10; n++)
+            fixture_append(&fixture, 1, 100, 1);
+
+        size_t bytes;
+        uint8_t *batch = fixture_batch(1, 100, 1, &bytes);
+        bytes_put_i32(batch + BATCH_AT_LAST_OFFSET_DELTA, deltas[i]);
+        batch_patch(batch, 4, 0);
+        batch_seal(batch, bytes);
+        write_to_first_log(&fixture, batch, bytes, 4 * bytes);
+        free(batch);
+
+        for (int64_t offset = 9; offset > 4; offset--) {
+            const struct log_segment_query query = {.seq = -1, .offset = offset};
+            struct log_segment segment;
+            CU_ASSERT_EQUAL_FATAL(log_open_segment(fixture.log, &query, &segment), 0);
+            CU_ASSERT_EQUAL(segment.position, offset * (int64_t)bytes);
+            close(segment.fd);
+        }
+        fixture_fini(&fixture);
+    }
+}
+
 static void
 test_huge_offset_spans(void)
 {
@@ -704,6 +735,7 @@ static const struct unit_case cases[] = {
     {"a corrupt control page is replaced at startup", test_corrupt_page_at_start},
     {"published garbage is truncated", test_published_garbage},
     {"an invalid batch costs no later one", test_invalid_batch_costs_no_other},
+    {"a batch that claims the offsets of later ones does not hide them", test_overlapping_batch},
     {"recovery completes after a crash during an eviction", test_crash_during_eviction},
     {"recovery completes if only the generation number was saved", test_number_saved_only},
     {"a file extended by a writer does not enlarge the preallocation", test_extended_file},
