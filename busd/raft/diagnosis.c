@@ -349,9 +349,24 @@ blame_listener(const struct quorum *q, const enum broker_fault *own, enum broker
 
 /* ---- suspicions ------------------------------------------------------------------------------ */
 
+/** Returns since when the oldest of some brokers has been running, or 0 for the empty set. */
+static int64_t
+oldest_run_ms(const struct quorum *q, node_set nodes)
+{
+    int64_t oldest_ms = nodes ? q->now_ms : 0;
+    for (size_t i = 0; i < q->view.node_count; i++) {
+        const struct quorum_peer *peer =
+            nodes & bit(i) ? quorum_find_peer(q, q->view.nodes[i].node) : nullptr;
+        if (peer)
+            oldest_ms = min_i64(oldest_ms, peer->run_ms);
+    }
+    return oldest_ms;
+}
+
+/** The fault counts from `earliest_ms` at the earliest. */
 static void
 update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broker_fault own,
-    enum broker_fault network)
+    enum broker_fault network, int64_t earliest_ms)
 {
     /* A broker's own report comes first, except that a broken link is the better explanation of why
      * its followers get no records. */
@@ -370,6 +385,7 @@ update_suspicion(const struct quorum *q, struct suspicion *suspicion, enum broke
     if (!suspicion->is_active)
         suspicion->since_ms = q->now_ms;
     suspicion->is_active = true;
+    suspicion->since_ms = max_i64(suspicion->since_ms, earliest_ms);
 
     /* While a broker starts or stops, the reports briefly disagree and may blame another. So a
      * fault of the network counts, even as a recent one, only after it has lasted for a while. That
@@ -403,9 +419,13 @@ diagnosis_update(struct quorum *q)
     blame_listener(q, own, network);
 
     for (size_t i = 0; i < q->view.node_count; i++) {
+        /* A broker that keeps restarting never has its links, and would get a healthy one blamed.
+         * So a link counts as broken only since the start of the run at its other end. */
+        bool is_healthy = own[i] == FAULT_NONE && !is_too_late(q, q->view.nodes[i].node);
         struct quorum_peer *peer = quorum_get_peer(q, q->view.nodes[i].node);
         if (peer)
-            update_suspicion(q, &peer->suspicion, own[i], network[i]);
+            update_suspicion(q, &peer->suspicion, own[i], network[i],
+                is_healthy ? oldest_run_ms(q, neighbors[i]) : 0);
     }
 }
 

@@ -38,6 +38,7 @@ struct quorum_peer {
     int64_t connected_ms;       /* when its connections last changed */
     struct peer_heartbeat last; /* zero until the first one arrives; without its lists */
     struct fault_report report; /* from that heartbeat */
+    int64_t run_ms;             /* when the first heartbeat of its current run arrived */
     bool has_wall;
     struct wall_offset wall; /* from the last heartbeat with an echo */
     int64_t echo_ms;     /* the real time at which we sent the last heartbeat that it got, or -1 */

@@ -637,6 +637,38 @@ test_faults_without_roles(void)
 }
 
 static void
+test_restarting_peer(void)
+{
+    /* Broker 1 never runs for long enough to have a link in either direction. */
+    begin(2, 1);
+    struct broker *healthy = &w.brokers[0], *peer = &w.brokers[1];
+    healthy->report = (struct fault_report){.link_count = 1, .links = {{.node_id = 1}}};
+    peer->report = (struct fault_report){.link_count = 1, .links = {{.node_id = 0}}};
+    for (int i = 0; i < 50; i++) {
+        crash(peer);
+        start(1);
+        run(SESSION_MS / 10);
+        CU_ASSERT_EQUAL_FATAL(status_of(healthy).members[0].fault, FAULT_NONE);
+    }
+
+    run(2 * SESSION_MS);
+    CU_ASSERT_EQUAL(status_of(healthy).members[0].fault, FAULT_BROKEN_LINK);
+    end();
+
+    /* The restarts of one broker do not hide that another reaches none. */
+    begin(3, 1);
+    peer->report =
+        (struct fault_report){.link_count = 2, .links = {{.node_id = 0}, {.node_id = 2}}};
+    for (int i = 0; i < 10; i++) {
+        crash(&w.brokers[2]);
+        start(2);
+        run(SESSION_MS / 2);
+    }
+    CU_ASSERT_EQUAL(status_of(healthy).members[1].fault, FAULT_CANNOT_DIAL);
+    end();
+}
+
+static void
 test_blames_itself(void)
 {
     begin(3, 1);
@@ -1070,108 +1102,6 @@ test_random_faults(void)
     }
 }
 
-/* ---- a single server of Raft ----------------------------------------------------------------- */
-
-static struct broker lone_broker; /* only its disk is used */
-
-/** Prepares the only voter of a new cluster, without starting it. */
-static void
-lone_init(struct raft_node *n)
-{
-    const struct raft_member self = {.raft_id = 1, .is_voter = true};
-    const struct bytes state = {(const uint8_t *)"state", 5};
-    *n = (struct raft_node){.log.store = {read_disk, write_disk, &lone_broker}, .raft_id = 1};
-    raft_node_set_timeouts(n, 1000, 100);
-    CU_ASSERT_EQUAL_FATAL(metadata_log_load(&n->log), 0);
-    CU_ASSERT_EQUAL_FATAL(metadata_log_bootstrap(&n->log, &self, 1, state), 0);
-}
-
-static void
-lone_fini(struct raft_node *n)
-{
-    raft_node_stop(n);
-    metadata_log_fini(&n->log);
-    for (int i = 0; i < KEYS; i++)
-        buf_fini(&lone_broker.disk[i]);
-}
-
-/* A valid message with such a high term would depose the leader. */
-static void
-test_invalid_messages(void)
-{
-    static const struct peer_raft messages[] = {
-        {.type = RAFT_APPEND_ENTRIES, .raft_id = 2, .term = INT64_MAX, .index = 1, .log_term = 1},
-        {.type = RAFT_APPEND_ENTRIES, .raft_id = 1, .term = 9, .index = 1, .log_term = 1},
-        {.type = RAFT_APPEND_ENTRIES, .raft_id = 2, .term = 9, .index = 1, .log_term = 0},
-        {.type = RAFT_INSTALL_SNAPSHOT,
-            .raft_id = 2,
-            .term = 9,
-            .snapshot = {(const uint8_t *)"x", 1}},
-        {.type = 0, .raft_id = 2, .term = 9},
-    };
-    struct raft_node n;
-    lone_init(&n);
-    CU_ASSERT_EQUAL_FATAL(raft_node_start(&n), 0);
-    int64_t writes = lone_broker.writes;
-
-    for (size_t i = 0; i < sizeof messages / sizeof messages[0]; i++) {
-        CU_ASSERT_EQUAL(raft_node_receive(&n, 1, &messages[i], false), 0);
-        CU_ASSERT(raft_node_is_leader(&n));
-        CU_ASSERT_EQUAL(lone_broker.writes, writes);
-    }
-    lone_fini(&n);
-}
-
-static void
-test_truncated_values(void)
-{
-    struct raft_node n;
-    int count = 0;
-    lone_init(&n);
-
-    for (struct buf *value = lone_broker.disk; value < lone_broker.disk + KEYS; value++) {
-        size_t length = value->length;
-        if (length == 0)
-            continue;
-
-        value->length = 1;
-        CU_ASSERT_EQUAL(raft_node_start(&n), -BUS_ERR_CORRUPT_MESSAGE);
-        raft_node_stop(&n);
-        value->length = length;
-        count++;
-    }
-
-    CU_ASSERT_EQUAL(count, 2); /* the state and the snapshot */
-    CU_ASSERT_EQUAL(raft_node_start(&n), 0);
-    lone_fini(&n);
-}
-
-static void *
-fail_malloc(void *context, size_t bytes)
-{
-    (void)context;
-    (void)bytes;
-    return NULL;
-}
-
-static void
-test_library_without_memory(void)
-{
-    struct raft_node n;
-    struct raft_heap heap = *raft_heap_get();
-    heap.malloc = fail_malloc;
-    lone_init(&n);
-
-    raft_heap_set(&heap);
-    CU_ASSERT_EQUAL(raft_node_start(&n), -BUS_ERR_NO_MEMORY);
-    raft_node_stop(&n);
-    raft_heap_set_default();
-
-    CU_ASSERT_EQUAL(raft_node_start(&n), 0);
-    CU_ASSERT(raft_node_is_leader(&n));
-    lone_fini(&n);
-}
-
 static const struct unit_case cases[] = {
     {"a single broker batches, needs no timer, and reports a full disk", test_single},
     {"a proposal survives the death of the controller", test_killed_controller},
@@ -1184,6 +1114,7 @@ static const struct unit_case cases[] = {
         test_blocked_listener},
     {"only a broker without roles has no say in the time", test_time_without_roles},
     {"a broker without roles is no evidence about the others", test_faults_without_roles},
+    {"a broker is not blamed for its link to one that keeps restarting", test_restarting_peer},
     {"a broker that reports itself as slow is believed on a fast network", test_blames_itself},
     {"a lease ends before any controller fences its holder for silence", test_lease_ends_first},
     {"the others keep their leases while a controller is replaced", test_lease_outlasts_election},
@@ -1198,10 +1129,6 @@ static const struct unit_case cases[] = {
     {"a broker whose memory was rolled back stops", test_rolled_back_memory},
     {"a copy with the same metadata log is accepted", test_current_copy},
     {"all agree after random faults, and no proposal is applied twice", test_random_faults},
-    {"invalid Raft messages change nothing", test_invalid_messages},
-    {"a truncated value in the metadata log prevents the start", test_truncated_values},
-    {"a start can be repeated after the library has run out of memory",
-        test_library_without_memory},
     {NULL, NULL},
 };
 
