@@ -33,6 +33,7 @@ struct writer_idempotence {
     int16_t epoch;         /* producer epoch */
     bool needs_resequence; /* resequence waiting batches once none is in flight */
     bool id_accepted;      /* busd accepted a batch with this id, so it detects sequence gaps */
+    bool id_refused;       /* busd takes it for another user's, so the next epoch needs a new id */
 };
 
 /** Enables or disables idempotence according to the settings. Returns 0 or INVALID_CONFIG. */

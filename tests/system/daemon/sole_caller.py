@@ -496,3 +496,29 @@ def test_full_shm():
         assert (
             caller.run("[call.result().value().decode() for call in waiting]") == [str(CALLER)] * 20
         )
+
+
+def test_uid_gets_a_name(bus):
+    """A requester and a producer go on if their user has another name after a restart of busd."""
+    server, caller = begin(bus)
+    bus.busctl("topic", "create", "t", "-c", f"access.write=user:{CALLER}")
+    caller.run("producer = shmbus.Producer({'direct': 'never'})")
+    caller.run("producer.produce('t', 'old'); producer.flush()")
+
+    passwd = bus.directory / "passwd"
+    passwd.write_text(f"root:x:0:0::/:/bin/sh\nkiosk:x:{CALLER}:{CALLER}::/:/bin/sh\n")
+    assert bus.stop() == 0
+    bus.start(preexec=harness.bind_mount(passwd, "/etc/passwd"))
+
+    # A request with the former name is rejected, until the requester has learned the new one.
+    def attempt():
+        caller.begin("call('x')")
+        name, error = caller.result()
+        assert error is None or "has not run" in error
+        return name
+
+    assert harness.until(attempt, "a reply") == "kiosk"
+    assert server.ran()[1:] == [("kiosk", "x")]
+
+    caller.run("[producer.produce('t', str(i)) for i in range(3)]; producer.flush()")
+    assert bus.busctl("consume", "-e", "t").stdout.split() == ["old", "0", "1", "2"]
