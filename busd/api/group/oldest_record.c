@@ -125,16 +125,6 @@ oldest_record_read(const struct api *api, const struct topic_image *topic, int32
 }
 
 void
-oldest_record_note_rewind(
-    const struct api *api, const struct uuid *topic_id, int32_t partition, int64_t offset)
-{
-    struct cached_log *log = log_cache_find(api->deps.cache, topic_id->b, partition);
-    struct log_bounds bounds;
-    if (log && log_bounds(log->log, &bounds) == 0 && offset == bounds.start_offset)
-        log->replays++;
-}
-
-void
 oldest_record_serve(
     struct api *api, struct peer_caller caller, const struct group_oldest_call *call)
 {
@@ -150,7 +140,9 @@ oldest_record_serve(
         records[i] = (struct group_oldest_result_record){.offset = record.offset,
             .timestamp = record.timestamp_ms,
             .end_offset = record.end_offset,
-            .replays = (int32_t)record.replays,
+            .replays = (int32_t)record.replays.count,
+            .suspects = (int32_t)record.replays.suspects,
+            .brief_suspects = (int32_t)record.replays.brief_suspects,
             .follows_deletion = record.follows_deletion};
     }
 
@@ -244,10 +236,12 @@ end_call(struct leader_queries *leader)
     const struct group_oldest_result *result = &leader->call.response.group_oldest;
     for (int32_t i = 0; i < leader->sent_count; i++) {
         struct oldest_record record = unknown;
-        if (i < result->records_count)
-            record = (struct oldest_record){result->records[i].offset, result->records[i].timestamp,
-                result->records[i].end_offset, (uint32_t)result->records[i].replays,
-                result->records[i].follows_deletion};
+        if (i < result->records_count) {
+            const struct group_oldest_result_record *in = &result->records[i];
+            record = (struct oldest_record){in->offset, in->timestamp, in->end_offset,
+                {(uint32_t)in->replays, (uint32_t)in->suspects, (uint32_t)in->brief_suspects},
+                in->follows_deletion};
+        }
         if (leader->sent[i])
             complete(leader->sent[i], &record);
     }

@@ -7,6 +7,7 @@
 #ifndef API_GROUP_OLDEST_RECORD_H
 #define API_GROUP_OLDEST_RECORD_H
 
+#include "partition/replays.h"
 #include "replication/call.h"
 
 struct api;
@@ -18,11 +19,11 @@ enum { OLDEST_QUERY_TIMEOUT_MS = 1000 };
 /** The first record from some offset on that is no marker, and in no open or aborted transaction.
  */
 struct oldest_record {
-    int64_t offset;        /* or OLDEST_NONE, or OLDEST_UNKNOWN */
-    int64_t timestamp_ms;  /* the largest in its batch, or -1 */
-    int64_t end_offset;    /* the last stable offset, if there is a record */
-    uint32_t replays;      /* see oldest_record_note_rewind(); only for the offset -1 */
-    bool follows_deletion; /* the log is open, and starts where DeleteRecords has left it */
+    int64_t offset;         /* or OLDEST_NONE, or OLDEST_UNKNOWN */
+    int64_t timestamp_ms;   /* the largest in its batch, or -1 */
+    int64_t end_offset;     /* the last stable offset, if there is a record */
+    struct replays replays; /* only for the offset -1 */
+    bool follows_deletion;  /* the log is open, and starts where DeleteRecords has left it */
 };
 
 /**
@@ -61,12 +62,5 @@ void oldest_queries_end_all(struct api *api);
 /** Serves GROUP_CALL_OLDEST. Blocks: like oldest_record_read(). */
 void oldest_record_serve(
     struct api *api, struct peer_caller caller, const struct group_oldest_call *call);
-
-/**
- * Records that a Kafka client begins to fetch at `offset`, or goes back there. At the start of the
- * log, that is a replay: the only sign that a group without commits reads the oldest record.
- */
-void oldest_record_note_rewind(
-    const struct api *api, const struct uuid *topic_id, int32_t partition, int64_t offset);
 
 #endif

@@ -183,17 +183,16 @@ void
 group_progress_start(struct group_progress *progress, int64_t now_ms,
     const struct progress_place *place, const struct progress_start *start)
 {
+    struct progress_partition *p = find(progress, place);
+    bool has_left = p && p->has_left;
     group_progress_reach(progress, place, place->committed);
     excuse_script(progress, now_ms, place, start);
     if (start->record < 0) {
-        struct progress_partition *idle = find(progress, place);
-        if (idle)
-            idle->start_count = 0;
+        group_progress_excuse(progress, place);
         return;
     }
 
-    struct progress_partition *p = get(progress, now_ms, place);
-    if (!p)
+    if (!(p = get(progress, now_ms, place)))
         return;
     if (start->record != p->last_start.record ||
         now_ms - p->last_start_ms > PROGRESS_START_GAP_MS_MAX)
@@ -203,7 +202,8 @@ group_progress_start(struct group_progress *progress, int64_t now_ms,
      * before the last start end. */
     if (p->start_count > 0 && progress->newest_ended < p->newest_member)
         return;
-    if (start->needs_replay && start->replays == p->last_start.replays)
+    if (start->needs_replay &&
+        !replays_have_suspect(&start->replays, p->last_start.replays.count, has_left))
         p->start_count = 0;
 
     if (p->start_count == 0)

@@ -16,6 +16,7 @@
 #ifndef COORDINATOR_GROUP_GROUP_PROGRESS_H
 #define COORDINATOR_GROUP_GROUP_PROGRESS_H
 
+#include "partition/replays.h"
 #include "protocol/schema.h"
 
 enum {
@@ -61,10 +62,9 @@ struct progress_start {
     int64_t age_ms; /* of that record, or 0 */
     int64_t end;    /* the offset after the last record that waits */
     /* Without a commit, a Kafka client may just as well begin at the end of the log. Its start then
-     * counts only if `replays` has changed, which is how often such clients have read from the
-     * beginning. */
+     * counts only if `replays` has a new suspect. */
     bool needs_replay;
-    uint32_t replays;
+    struct replays replays;
     char process[PROGRESS_PROCESS_BYTES];
 };
 

@@ -245,11 +245,30 @@ static void
 test_replays(void)
 {
     begin(-1);
-    restart(10, 20000, (struct progress_start){.needs_replay = true, .replays = 7});
+    struct progress_start start = {.needs_replay = true};
+    replays_begin(&start.replays, now_ms, 5);
+    restart(10, 20000, start);
     expect_fine();
-    for (uint32_t replays = 8; replays < 11; replays++)
-        restart(1, 20000, (struct progress_start){.needs_replay = true, .replays = replays});
+
+    /* A healthy reader of another group is excused during each run, which hides no failure. */
+    struct replay healthy = replays_begin(&start.replays, now_ms, 5);
+    replays_excuse(&start.replays, &healthy, now_ms + 5000);
+    restart(1, 20000, start);
+    for (int run = 0; run < 3; run++) {
+        expect_fine();
+        replays_excuse(&start.replays, &healthy, now_ms + 5000);
+        replays_begin(&start.replays, now_ms, 5);
+        if (run == 0)
+            healthy = replays_begin(&start.replays, now_ms, 5);
+        restart(1, 20000, start);
+    }
     expect(PROGRESS_REPEATING, 0, 4);
+
+    /* Only the latest 32 replays are known. */
+    for (int i = 0; i < 40; i++)
+        replays_begin(&start.replays, now_ms, 5);
+    restart(1, 20000, start);
+    expect(PROGRESS_REPEATING, 0, 5);
     begin(0);
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: Apache-2.0
  * The health check of groups that cannot advance, from the requests of their members on.
  */
+#include "api/group/progress.h"
 #include "api/status/health.h"
 #include "base/programs.h"
 #include "unit/fixture/api.h"
@@ -207,6 +208,43 @@ test_no_commit(void)
 }
 
 static void
+test_lasting_kafka_member(void)
+{
+    /* Each member reads from the beginning, still fetches at `offset` after `ms`, and then ends. */
+    static const struct {
+        int64_t offset, ms;
+        bool leaves, is_named;
+    } rows[] = {
+        {5, 499, .leaves = true, .is_named = true},
+        {5, 500, .leaves = true},
+        {5, 4999, .is_named = true},
+        {5, 5000, .is_named = false},
+        {3, 5000, .leaves = true, .is_named = true}, /* it retries a record, as kafkajs does */
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        begin(true);
+        for (int run = 0; run < 4; run++) {
+            api_fixture_advance(&f, 10000);
+            join("g");
+            fetch_offset(MEMBER, "g", false);
+            fetch_records(0);
+            fetch_records(rows[i].offset);
+            api_fixture_advance(&f, rows[i].ms);
+            fetch_records(rows[i].offset);
+            fetch_records(rows[i].offset);
+
+            /* The leave of another connection is the removal of a member that has vanished. */
+            struct session *session = &f.clients[MEMBER].session;
+            if (!rows[i].leaves)
+                progress_end_session(f.api, session);
+            leave("g", -1, 0, false);
+        }
+        expect_report(OWNER, rows[i].is_named ? "g in t:0 at offset 0 (4 members" : NULL);
+        api_fixture_fini(&f);
+    }
+}
+
+static void
 test_finished_member(void)
 {
     /* Only a member that has never committed is taken for one that need not. */
@@ -321,6 +359,7 @@ static const struct unit_case cases[] = {
     {"names a hung libbus member, its record and the command", test_hung},
     {"names a Kafka member that leaves where it has started", test_kafka_hung},
     {"names members that end before the first commit, if they read old records", test_no_commit},
+    {"a Kafka member that outlasts its backlog has not failed there", test_lasting_kafka_member},
     {"does not name a member that has never committed, and closes after its work",
         test_finished_member},
     {"does not name a script that reads one record each minute, and never commits",
