@@ -6,7 +6,8 @@
  * - Exclusivity: within one load, a request has one holder.
  * - Finality: within one load, a request that was accepted in the page is not delivered again.
  * - Expiry: no server takes a request from an old page after a later load has delivered it.
- * - Completeness: in the end, each request is answered, and the leader has none left.
+ * - Completeness: in the end, each request is answered, and the leader has none left. The caller
+ *   has no lease, so a load without a quorum may skip what was sent before that broker's start.
  *
  * Across loads, receipts prevent repeats. Those are part of libbus, and have system tests.
  */
@@ -71,6 +72,7 @@ static struct server {
 
 static int64_t end_offset; /* of the acknowledged requests */
 static int64_t takes;
+static int sent;
 
 static const struct share_leader *
 find_loaded(int32_t node)
@@ -207,7 +209,12 @@ find_handler(struct server *s, int first, unsigned state)
 static void
 send_fetch(struct server *s)
 {
+    /* Accept the oldest request first, or the lock of one could expire in a busy server. */
     struct handler *done = find_handler(s, 0, HANDLER_DONE);
+    for (struct handler *h = done; h && h < s->handlers + 2 * HANDLERS; h++)
+        if (h->state == HANDLER_DONE && h->offset < done->offset)
+            done = h;
+
     struct share_fetch_request_topic_partition_batch batch = {
         .acknowledge_types = &(int8_t){SHARE_ACK_ACCEPT}, .acknowledge_types_count = 1};
     if (done) {
@@ -343,7 +350,6 @@ step_caller(int32_t leader)
 {
     static struct sim_connection c;
     static struct buf batch;
-    static int sent;
     const struct produce_response *response = sim_receive(&c);
     if (response && response->responses->partition_responses->error_code == 0)
         end_offset = response->responses->partition_responses->base_offset + 1;
@@ -403,6 +409,19 @@ disturb_broker(int32_t node)
 }
 
 static void
+excuse_skipped(int32_t node)
+{
+    static int sent_at_start[NODES];
+    if (!sim_broker(node))
+        sent_at_start[node] = sent;
+
+    const struct share_leader *l = find_loaded(node);
+    for (int offset = 0; l && offset < l->lone.skipped_end && offset < sent_at_start[node];
+        offset++)
+        requests[offset].is_answered = true;
+}
+
+static void
 step(void)
 {
     cluster.sim->now_ms += random_between(1, cluster.step_ms);
@@ -426,9 +445,11 @@ step(void)
     for (uint32_t i = 0, first = random_below(SERVERS); i < SERVERS; i++)
         step_server(&servers[(first + i) % SERVERS], leader);
 
-    for (int32_t node = 1; node <= cluster.size; node++)
+    for (int32_t node = 1; node <= cluster.size; node++) {
+        excuse_skipped(node);
         if (sim_broker(node))
             share_leaders_check_invariants(&sim_broker(node)->shares->leaders);
+    }
 }
 
 static const char *
