@@ -875,6 +875,13 @@ sim_history_epoch_at(int topic, int64_t offset)
     return record ? record->epoch : -1;
 }
 
+int32_t
+sim_history_only_epoch_at(int topic, int64_t offset)
+{
+    const struct record *record = position_at(&topics[topic], offset)->records;
+    return record && !record->next ? record->epoch : -1;
+}
+
 /** After a reboot, new records do not age for up to a minute if no wall clock can be trusted. */
 static bool
 awaits_wall_clock(const struct broker *broker)

@@ -92,6 +92,9 @@ bool sim_history_is_transactional(int topic, int64_t offset);
 /** Returns the leader epoch of the record that the leader has at `offset`, or -1 if unknown. */
 int32_t sim_history_epoch_at(int topic, int64_t offset);
 
+/** Returns the leader epoch at `offset` if the replicas have only ever had one there, or -1. */
+int32_t sim_history_only_epoch_at(int topic, int64_t offset);
+
 /** Records that a fault has destroyed records of a replica. */
 void sim_history_add_loss(int topic, int32_t node);
 

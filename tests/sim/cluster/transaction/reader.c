@@ -52,10 +52,16 @@ deliver(struct sim_reader *r, struct sim_record *record, const struct batch_head
 static bool
 may_be_truncated(int topic, const struct batch_header *header)
 {
-    return header->count > 0 && ledger_is_strict() &&
-           !sim_history_is_excused(topic, header->base_offset, header->base_offset + 1) &&
-           (!sim_history_is_committed(topic, header->base_offset) ||
-               sim_history_epoch_at(topic, header->base_offset) != header->leader_epoch);
+    int64_t offset = header->base_offset;
+    if (header->count == 0 || !ledger_is_strict() ||
+        sim_history_is_excused(topic, offset, offset + 1))
+        return false;
+
+    /* A follower may keep a batch that the leader's compaction has removed. */
+    int32_t epoch = sim_history_epoch_at(topic, offset);
+    if (epoch < 0 && sim_is_compacted(topic))
+        epoch = sim_history_only_epoch_at(topic, offset);
+    return !sim_history_is_committed(topic, offset) || epoch != header->leader_epoch;
 }
 
 static void
@@ -66,7 +72,7 @@ read_batches(struct sim_reader *r, const struct fetch_response_topic_partition *
     int topic = r->link.topic;
     int32_t node = r->link.connection->node;
     for (int32_t at = 0; at < result->records.len && r->input_count < INPUTS_MAX;
-         at += (int32_t)batch_bytes(&header)) {
+        at += (int32_t)batch_bytes(&header)) {
         const uint8_t *batch = result->records.data + at;
         MUST(batch_header_read(batch, (size_t)(result->records.len - at), &header) == BATCH_OK);
         SIM_MUST(header.base_offset < result->last_stable_offset &&
