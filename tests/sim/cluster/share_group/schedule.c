@@ -99,6 +99,19 @@ may_lose_unflushed_copies(void)
     return boots > boots_before;
 }
 
+/** Returns how many brokers have a role, since only their clocks count, and stores one of them. */
+static size_t
+count_clocks(int32_t *node)
+{
+    size_t count = 0;
+    for (size_t i = 0; i < sim_metadata()->node_count; i++)
+        if (node_has_any_role(&sim_metadata()->nodes[i])) {
+            *node = sim_metadata()->nodes[i].id;
+            count++;
+        }
+    return count;
+}
+
 /** Does what the daemon's timer does, and finds the faults that excuse a broken rule. */
 static void
 step_brokers(void)
@@ -123,8 +136,9 @@ step_brokers(void)
     }
 
     may_lose_copies = may_lose_copies || may_lose_unflushed_copies();
-    may_be_early = may_be_early || (job_count > 0 && sim_metadata()->node_count == 1 &&
-                                       sim_host(sim_metadata()->nodes[0].id)->wall_error_ms > 0);
+    int32_t only = 0;
+    may_be_early = may_be_early ||
+                   (job_count > 0 && count_clocks(&only) == 1 && sim_host(only)->wall_error_ms > 0);
 }
 
 /** Opens a connection to the leader of a topic, unless it is open. Returns true if it is open. */
@@ -326,11 +340,8 @@ schedule_problem(void)
     if (job_count == 0 || may_lose || may_lose_copies)
         return NULL;
 
-    /* Only the clocks of brokers with a role count. Of two, the earlier one decides, so the
-     * operator must correct it. */
-    size_t clocks = 0;
-    for (size_t i = 0; i < sim_metadata()->node_count; i++)
-        clocks += node_has_any_role(&sim_metadata()->nodes[i]);
+    /* Of two clocks, the earlier one decides, so the operator must correct it. */
+    size_t clocks = count_clocks(&(int32_t){0});
     for (int32_t node = 1; clocks < 3 && node <= cluster.size; node++)
         sim_host(node)->wall_error_ms = 0;
 
