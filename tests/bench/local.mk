@@ -1,25 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-# Benchmarks. `make bench-programs` builds them; README.md says how to run them.
+# Benchmarks; README.md says how to run them.
 
-BENCHMARKS = tests/bench/bench_terms
-tests_bench_bench_terms_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests
-tests_bench_bench_terms_LDADD = libbase.la
-tests_bench_bench_terms_SOURCES = \
-	tests/bench/bench_terms.c \
-	tests/bench/lib/results.c \
-	tests/bench/lib/results.h
-if HAVE_RDKAFKA
-BENCHMARKS += tests/bench/bench_defaults
-endif
-tests_bench_bench_defaults_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests $(RDKAFKA_CFLAGS)
-tests_bench_bench_defaults_LDADD = libbus.la $(RDKAFKA_LIBS)
-tests_bench_bench_defaults_SOURCES = \
-	tests/bench/bench_defaults.c \
-	tests/bench/lib/results.c \
-	tests/bench/lib/results.h
 EXTRA_DIST += \
 	tests/bench/README.md \
-	tests/bench/bench_cluster.py \
 	tests/bench/bench_scheduled.py \
 	tests/bench/bench_start.py \
 	tests/bench/compare/cases.py \
@@ -33,8 +16,8 @@ EXTRA_DIST += \
 	tests/bench/compare/run.py \
 	tests/bench/compare/worker.js
 
-# Only `./quickstart bench` installs the libraries of these programs, so bench-programs omits them.
-EXTRA_PROGRAMS = $(BENCHMARKS) tests/bench/compare/client tests/bench/compare/device
+# Only `./quickstart bench` installs the libraries of these programs.
+EXTRA_PROGRAMS = tests/bench/compare/client tests/bench/compare/device
 # iceoryx has no file for pkg-config, and its headers are in a directory named after its version.
 tests_bench_compare_client_CPPFLAGS = $(AM_CPPFLAGS) -I$(srcdir)/tests -isystem /usr/include/iceoryx/v2*
 tests_bench_compare_client_LDADD = libbus.la -lhiredis -liceoryx_binding_c -lnats -lrdkafka \
@@ -56,6 +39,3 @@ tests_bench_compare_device_SOURCES = \
 	tests/bench/compare/device.c \
 	tests/bench/compare/device.h \
 	tests/bench/compare/device_systems.c
-
-bench-programs: $(BENCHMARKS)
-PHONY += bench-programs

@@ -44,10 +44,9 @@ report "append and wait for the commit with replication/commit_wait.h, which has
 
 # A test waits for an event, with a deadline. waiting.py and waiting.sh implement that by polling.
 # Only a test of a timeout may pause, with let_time_pass() of waiting.py.
-# In faultshim.c, the delay is the injected fault. bench_cluster.py measures idle brokers, and the
-# clients in bench/compare send on a schedule.
+# In faultshim.c, the delay is the injected fault. The clients in bench/compare send on a schedule.
 mapfile -t checked < <(printf '%s\n' "${tests[@]}" |
-    grep -vE '^tests/lib/(waiting\.(py|sh)|faultshim\.c)$|^tests/(lint|bench/compare)/|^tests/bench/bench_cluster\.py$')
+    grep -vE '^tests/lib/(waiting\.(py|sh)|faultshim\.c)$|^tests/(lint|bench/compare)/')
 report "a test that sleeps (wait for the event with wait_until of tests/lib; for a timeout, use let_time_pass)" \
     "$(grep -nE '\b(sleep|usleep|nanosleep|clock_nanosleep)[[:space:]]*\(|^[^#]*\bsleep [0-9$]' \
         "${checked[@]}" || true)"
