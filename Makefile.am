@@ -188,6 +188,7 @@ check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 clean-local:
 	rm -rf site site.work asan asan-all coverage tsan tsan-all tests/fuzz/broken tests/pytest-cache \
 		tests/clippy uninstalled
+	dir=bindings/python/shmbus; $(REMOVE_BYTECODE)
 
 # `make clean` keeps the inputs that the fuzzers have found.
 distclean-local:

@@ -50,6 +50,7 @@ add_metadata() {
 
 mkdir -p "$root/shmbus.libs"
 cp -r "$bundle/lib/shmbus/python/shmbus" "$root"
+find "$root" -name __pycache__ -prune -exec rm -r {} + # pip compiles for its own Python
 add_libraries "$root/shmbus/_native.abi3.so"
 add_metadata
 "$python" -m wheel pack --dest-dir "$directory" "$root"

@@ -148,6 +148,15 @@ def test_installs_everything():
     assert {path.name for path in installed_file("bus.h").parent.iterdir()} == headers
 
 
+@pytest.mark.needs("the Python binding", found=os.environ["HAVE_PYTHON_BINDING"] == "yes")
+def test_bytecode():
+    """The Python package has its bytecode, in the build and in the installation."""
+    for package in harness.BUILD / "bindings/python/shmbus", installed_file("py.typed").parent:
+        sources = list(package.rglob("*.py"))
+        missing = [s for s in sources if not list(s.parent.glob(f"__pycache__/{s.stem}.*.pyc"))]
+        assert sources and not missing, missing
+
+
 def assert_starts_offline(unit):
     """Checks that a unit waits only for units that start without a network and a time server."""
     lines = re.findall(r"(?m)^(?:After|Wants|Requires|Requisite|BindsTo)=(.*)", unit)
