@@ -113,7 +113,12 @@ PY_LOG_COMPILER = $(PYTHON) $(srcdir)/tests/lib/run_pytest.py
 LOG_DRIVER = exec $(BASH) $(srcdir)/tests/lib/driver.sh
 SH_LOG_DRIVER = $(LOG_DRIVER)
 PY_LOG_DRIVER = $(LOG_DRIVER)
-AM_TESTS_ENVIRONMENT = \
+
+# Those paths are absolute, so a copy of the build directory would test the programs of the original.
+REJECT_COPY = test . -ef '$(abs_top_builddir)' || { \
+	echo "$$PWD is a copy of $(abs_top_builddir), whose programs it would test:" \
+		"delete the copy, and build again" >&2; exit 2; }
+AM_TESTS_ENVIRONMENT = $(REJECT_COPY); \
 	top_srcdir='$(abs_top_srcdir)'; top_builddir='$(abs_top_builddir)'; \
 	CC='@CC@'; MODE_CFLAGS='$(MODE_CFLAGS)'; PYTHON='$(PYTHON)'; PYTHONDONTWRITEBYTECODE=1; \
 	PATH='$(abs_top_builddir)/tests/bin':$$PATH; \

@@ -18,14 +18,16 @@ check_LTLIBRARIES += tests/lib/ktlsshim.la
 tests_lib_ktlsshim_la_CFLAGS = $(tests_lib_faultshim_la_CFLAGS)
 tests_lib_ktlsshim_la_LDFLAGS = $(tests_lib_faultshim_la_LDFLAGS)
 tests_lib_ktlsshim_la_SOURCES = tests/lib/ktlsshim.c
-TESTS += tests/lib/check_driver.py tests/lib/check_faultshim.py
+TESTS += tests/lib/check_ci.py tests/lib/check_driver.py tests/lib/check_faultshim.py
 EXTRA_DIST += \
+	tests/lib/check_ci.py \
 	tests/lib/check_driver.py \
 	tests/lib/check_faultshim.py \
 	tests/lib/client_check.h \
 	tests/lib/codec_lookup.h \
 	tests/lib/compare.h \
 	tests/lib/conda-tools \
+	tests/lib/cpu_times.sh \
 	tests/lib/driver.sh \
 	tests/lib/frame_feed.h \
 	tests/lib/gateway.py \

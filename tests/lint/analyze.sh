@@ -21,11 +21,11 @@ read -ra patterns <<<"${FILES:-bindings/python/src/*.c busd/*.c libbus/*.c tools
 mapfile -t sources < <(files "${patterns[@]}")
 [ "${#sources[@]}" -gt 0 ] || { echo "no tracked file matches ${patterns[*]}" >&2 && exit 2; }
 
-# analyze SOURCE FLAG…
-analyze() {
+# select_flags SOURCE: sets the array `flags`.
+select_flags() {
     # By default, the analyzer explores up to 225,000 states of each function, which takes too long for
     # a stage of CI. It visits unexplored branches first, so the first states are the most useful ones.
-    local flags=(-fno-caret-diagnostics -Xclang -analyzer-config -Xclang max-nodes=10000)
+    flags=(-fno-caret-diagnostics -Xclang -analyzer-config -Xclang max-nodes=10000)
 
     case $1 in
     *.c) flags+=(-std=c23) ;;
@@ -38,11 +38,33 @@ analyze() {
     tools/busctl/*) flags+=(-include tests/lint/analyze.h -DANALYZE_BUSCTL) ;;
     *) flags+=(-include tests/lint/analyze.h) ;;
     esac
-
-    clang-tidy-22 --quiet --line-filter="${LINE_FILTER-[]}" "$1" -- "${flags[@]}" "${@:2}"
+    mapfile -t -O "${#flags[@]}" flags <<<"$COMMON_FLAGS"
 }
-export -f analyze
 
-printf '%s\n' "${sources[@]}" |
-    xargs -P "${SHMBUS_JOBS:-$(nproc)}" -I {} bash -c 'analyze "$@"' bash {} "$@"
+# print_digest SOURCE: prints its line for lint_changed, which covers each header that it includes.
+print_digest() {
+    local digest
+    select_flags "$1"
+    digest=$(clang-22 -M -MT '' "${flags[@]}" "$1" | tr -d ':\\' | xargs cat | sha256sum)
+    echo "${digest%% *}  $1"
+}
+
+analyze() {
+    select_flags "$1"
+    clang-tidy-22 --quiet --line-filter="${LINE_FILTER-[]}" "$1" -- "${flags[@]}"
+}
+
+# for_each FUNCTION SOURCE…
+for_each() {
+    printf '%s\n' "${@:2}" | xargs -P "${SHMBUS_JOBS:-$(nproc)}" -I {} bash -c '"$@"' bash "$1" {}
+}
+
+COMMON_FLAGS=$(printf '%s\n' "$@")
+export COMMON_FLAGS
+export -f analyze print_digest select_flags
+
+# The filter follows from the last release and from the text of the files.
+configuration="$COMMON_FLAGS $(<.clang-tidy) ${LINE_FILTER:+$last_release}"
+set -o pipefail
+for_each print_digest "${sources[@]}" | lint_changed "$configuration" for_each analyze
 echo "clang-tidy found nothing in ${#sources[@]} files"

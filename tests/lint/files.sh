@@ -2,6 +2,7 @@
 # shellcheck shell=bash
 # Sourced by the lints. Changes to the top of the source tree and defines shared functions.
 set -eu
+lint_scripts=$(cat "$0" "${BASH_SOURCE[0]}") lint_versions=''
 cd "${top_srcdir:-$(dirname "${BASH_SOURCE[0]}")/../..}"
 
 # files PATTERN…: prints the tracked files whose path matches one of the shell patterns. In a
@@ -29,10 +30,33 @@ files() {
 # require_version PROGRAM VERSION: skips the lint unless Debian's PROGRAM has that version. Other
 # versions of a formatter or a linter give other results.
 require_version() {
+    local version
     PATH=/usr/bin:$PATH
-    "$1" --version 2>/dev/null | grep -qwF "$2" && return
+    version=$("$1" --version 2>/dev/null) || true
+    lint_versions+=$version
+    grep -qwF "$2" <<<"$version" && return
     echo "needs $1 $2, which ./quickstart style installs on Debian 12"
     exit 77
+}
+
+# lint_changed CONFIGURATION COMMAND…: runs the linter COMMAND with those files as further arguments
+# that it has not yet passed. The input has a line "DIGEST  FILE" for each file, as from sha256sum.
+#
+# The digest must cover all that the linter reads for that file. CONFIGURATION is any other text
+# that affects the result, except for the lint's own script and the versions that it requires.
+# Without SHMBUS_CACHE, nothing is remembered.
+lint_changed() {
+    local key passed=/dev/null changed
+    if [ -n "${SHMBUS_CACHE-}" ]; then
+        key=$(printf '%s\n' "$lint_scripts" "$lint_versions" "${@//"$PWD"/}" | sha256sum)
+        passed=$SHMBUS_CACHE/lint/${key%% *}
+        mkdir -p "${passed%/*}" && touch "$passed" || return
+    fi
+
+    mapfile -t changed < <(grep -vxFf "$passed")
+    echo "files that have changed since they passed: ${#changed[@]}"
+    [ "${#changed[@]}" -gt 0 ] || return 0
+    "${@:2}" "${changed[@]#*  }" && printf '%s\n' "${changed[@]}" >>"$passed"
 }
 
 last_release=$(<tests/lib/last_release)

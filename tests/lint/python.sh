@@ -9,7 +9,7 @@ mapfile -t sources < <(files '*.py')
 mapfile -t stubs < <(files '*.pyi')
 
 bad=0
-black --check --line-length 100 "${sources[@]}" "${stubs[@]}" ||
+sha256sum "${sources[@]}" "${stubs[@]}" | lint_changed '' black --check --line-length 100 ||
     { echo "to fix it: black -l 100 FILE" && bad=1; }
-flake8 "${sources[@]}" || bad=1
+sha256sum "${sources[@]}" | lint_changed "$(<.flake8)" flake8 || bad=1
 exit "$bad"
