@@ -55,8 +55,7 @@ parse_records(struct http_request *r, struct peer_console_request *query, int32_
     if ((rc = parse_i32(r, "value_start", 0, INT32_MAX, &query->value_start)) < 0)
         return rc;
 
-    /* Records have no items, so `item` can carry this. A broker of version 0.6.0 ignores it, and
-     * returns the replaced records too. */
+    /* Records have no items, so `item` can carry this. */
     if ((rc = parse_i32(r, "newest_of", 1, INT32_MAX, &query->item)) < 0)
         return rc;
     if (query->offset >= 0 && query->timestamp >= 0)

@@ -86,7 +86,6 @@ attach_writer(void)
                 .access = ACCESS_WRITE,
                 .layout_version = SHM_LAYOUT_VERSION,
                 .leader_epoch = -1,
-                .knows_solo = true,
                 .checks_caller = true},
             &arena);
     MUST(response->error_code == 0 && response->is_solo);

@@ -31,8 +31,6 @@ shmbusctl health
 purge
 
 echo "== go back to the previous release and upgrade again, under a program of this release"
-switch_to "$previous"
-echo "metadata.version.max = 1" >>/etc/shmbus/busd.conf
 switch_to "$current"
 python3 tests/upgrade/traffic.py "switch_to $previous" "switch_to $current"
 purge

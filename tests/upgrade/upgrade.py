@@ -37,10 +37,6 @@ CLIENTS = {
 SERVER, CALLER, STRANGER = "daemon", "www-data", "nobody"
 DENIED = "TOPIC_AUTHORIZATION_FAILED"
 
-# Without this, a single broker and a new cluster raise metadata.version, and cannot go back.
-WAY_BACK = {"metadata.version.max": 1}
-TOO_NEW = "the cluster has been upgraded to metadata.version 2; start a newer busd"
-
 # Each line of input is a statement. A failure is printed with its code.
 INTERPRETER = """
 import shmbus, sys, threading
@@ -115,7 +111,6 @@ class Interpreter:
 @pytest.fixture
 def old_bus(bus):
     bus.daemon = OLD_BUSD
-    bus.settings.update(WAY_BACK)
     bus.start()
     return bus
 
@@ -200,85 +195,7 @@ def test_rolling_upgrade(old_cluster, user):
                 old_cluster.wait_healthy()
                 programs.expect_progress()
 
-        old_cluster.node(1).busctl("cluster", "upgrade")
-        programs.expect_progress()
         programs.finish()
-
-
-# ---- metadata.version ----
-
-
-def recreate(bus, topic):
-    bus.busctl("topic", "delete", "--yes", topic)
-    bus.busctl("topic", "create", topic)
-
-
-def leader_epoch(bus, topic):
-    return bus.partitions(topic)[0]["leader_epoch"]
-
-
-def expect_too_new(bus):
-    bus.daemon = OLD_BUSD
-    harness.expect_failure(bus.run(*bus.command()), 1, TOO_NEW)
-    bus.daemon = NEW_BUSD
-
-
-def test_epochs_in_a_mixed_cluster(old_cluster):
-    """Brokers of both releases agree on the epoch of a recreated topic, which rises only after
-    `cluster upgrade`. The old busd then exits, and says why."""
-    a, b, c = old_cluster
-
-    def epochs():
-        for broker in old_cluster:
-            broker.busctl("produce", "t", stdin="x\n")
-        return {leader_epoch(broker, "t") for broker in old_cluster}
-
-    a.busctl("topic", "create", "t")
-    for broker in a, b, c:
-        switch(broker, NEW_BUSD)
-        old_cluster.wait_healthy()
-        recreate(a, "t")
-        assert epochs() == {0}
-        if broker is not c:
-            rejected = a.busctl("cluster", "upgrade", check=False)
-            harness.expect_failure(rejected, 1, "does not support metadata.version 2")
-
-    a.busctl("cluster", "upgrade")
-    recreate(a, "t")
-    (epoch,) = epochs()
-    assert epoch > 0
-
-    assert c.stop() == 0, c.busd.tail()
-    expect_too_new(c)
-    c.start()
-    old_cluster.wait_healthy()
-
-
-@pytest.mark.parametrize("end", ["stop", "kill"])
-def test_single_broker_raises_version(bus, end):
-    """By default, a single broker raises metadata.version. After its {end}, the old busd exits and
-    says why, also with a backup, and harms nothing."""
-    bus.daemon = OLD_BUSD
-    bus.start()
-    old_busctl(bus, "topic", "create", "t", "kept")
-    old_busctl(bus, "produce", "kept", stdin="before\n")
-    old_busctl(bus, "topic", "delete", "--yes", "t")
-
-    switch(bus, NEW_BUSD)
-    bus.busctl("topic", "create", "t")
-    assert leader_epoch(bus, "t") > 0
-    bus.busctl("backup", bus.directory / "backup")
-    bus.busctl("produce", "kept", stdin="after\n")
-
-    getattr(bus, end)()
-    expect_too_new(bus)
-    bus.start()
-    assert bus.busctl("consume", "-e", "kept").stdout == "before\nafter\n"
-    bus.busctl("health")
-
-    with harness.Bus() as restored:
-        old_busctl(restored, "restore", bus.directory / "backup", restored.data)
-        expect_too_new(restored)
 
 
 # ---- old programs and backups ----
@@ -298,7 +215,6 @@ def test_old_c_program(bus):
 def test_views(bus):
     """The commands that show a bus work with the busd of the other release."""
     views = "status", "health", "topic list", "queue list", "client list", "top -b -n 1"
-    bus.settings.update(WAY_BACK)
     bus.start()
     bus.busctl("queue", "create", "jobs")
     for view in views:
@@ -413,7 +329,7 @@ def test_old_definitions(old_bus, server):
 
         forge = "who.request('', headers={'bus_user': 'root'}, timeout=60).value().decode()"
         assert new.evaluate(forge) == CALLER
-        assert old.evaluate(forge) != "root"
+        assert old.evaluate(forge) == STRANGER
 
     expect_in_force()
     switch(old_bus, NEW_BUSD)
@@ -428,23 +344,22 @@ def test_old_definitions(old_bus, server):
 
 @pytest.mark.parametrize("server, caller", [("old", "new"), ("new", "old")])
 def test_sole_caller(bus, server, caller):
-    """The {server} server gets the name of the {caller} caller, which is direct if it is new."""
+    """The {server} server gets the name of the {caller} caller, which appends directly."""
     bus.start()
     definition = bus.directory / "who.conf"
     definition.write_text(f"[service who]\nservers=user:{SERVER}\ncallers=user:{CALLER}\n")
     bus.busctl("apply", definition)
 
-    # An old server that is attached already would keep the caller via busd.
-    program, is_direct = Interpreter(bus, caller, CALLER), caller == "new"
+    program = Interpreter(bus, caller, CALLER)
     program.evaluate("(producer := shmbus.Producer()).send('who', 'first')")
-    assert program.evaluate("producer.path('who', 0).kind") == ("direct" if is_direct else "broker")
+    assert program.evaluate("producer.path('who', 0).kind") == "direct"
     bus.busctl("topic", "delete-records", "--yes", "who", "--before", "end")
 
     Interpreter(bus, server, SERVER).evaluate(SERVE_USER)
     program.evaluate("(who := shmbus.Requester('who'))")
     wait_for_private_reply(program, CALLER)
     segments = bus.memory_partition_dir("who").glob("*.log")
-    assert {bool(path.stat().st_mode & stat.S_ISVTX) for path in segments} == {is_direct}
+    assert {bool(path.stat().st_mode & stat.S_ISVTX) for path in segments} == {True}
 
 
 def test_deleted_roles(old_bus):
@@ -513,7 +428,7 @@ def test_solo_segments(old_bus):
 
 def test_small_topic_in_a_mixed_cluster():
     """An old broker leads one partition of 256k and follows two, and loses nothing."""
-    with cluster.Cluster(3, settings=WAY_BACK) as brokers:
+    with cluster.Cluster(3) as brokers:
         first, old = brokers.node(1), brokers.node(3)
         first.busctl("topic", "create", "imu", "-p", 3, "-r", 3, "--memory", "256k")
         switch(old, OLD_BUSD)
@@ -538,7 +453,6 @@ def test_small_topic_in_a_mixed_cluster():
 @pytest.mark.parametrize("end", ["stop", "kill"])
 def test_deferred_flush(bus, end):
     """The old busd confirms records whose flush the new one had deferred before its {end}."""
-    bus.settings.update(WAY_BACK)
     bus.start()
     bus.busctl("topic", "create", "imu")
     program = Interpreter(bus, "new", STRANGER)

@@ -144,9 +144,6 @@ selectors_count_subscribers(
         }
     }
 
-    /* libbus 0.6.0 reports no index, so a publisher that waited for its check would never go on. */
-    bool would_stall = needs_all && unknown.listed_index < 0;
-    count.may_have_more =
-        unknown.exist && unknown.listed_index < topic->partitions_index && !would_stall;
+    count.may_have_more = unknown.exist && unknown.listed_index < topic->partitions_index;
     return count;
 }

@@ -10,7 +10,6 @@ export const HISTORY_MS = 5 * 60000;
 const TIMEOUT_MS = 15000;
 const UNAUTHORIZED = 401;
 const FORBIDDEN = 403;
-const NOT_FOUND = 404;
 const PAGES_WITH_CLIENTS = ["", "clients", "topic"];
 
 // The cause of an error if the connection to the page's own broker has failed. That fails the whole
@@ -123,13 +122,8 @@ async function getEntries(view, parameters, key, lists) {
 async function addProgress(group, where) {
   const key = (row) => `${row.partition} ${row.topic}`;
   const rows = new Map(group.offsets.map((row) => [key(row), row]));
-  try {
-    for (const page of await getPages("progress", { ...where, name: group.name }))
-      page.offsets.forEach((row) => Object.assign(rows.get(key(row)) ?? {}, row));
-  } catch (error) {
-    // A coordinator of version 0.6.0 lacks this view, but has reported everything else.
-    if (error.cause !== NOT_FOUND) throw error;
-  }
+  for (const page of await getPages("progress", { ...where, name: group.name }))
+    page.offsets.forEach((row) => Object.assign(rows.get(key(row)) ?? {}, row));
 }
 
 /** Adds what a broker reports about itself. Sets `error` if anything is missing. */
@@ -253,7 +247,6 @@ function summarizeTopic(topic, before) {
 function summarizeGroup(group, topics) {
   const { lacks } = group;
   group.offsets = listOf(group.offsets, lacks);
-  group.stuck ??= []; // a coordinator of version 0.6.0 does not report that
 
   const owners = new Map();
   for (const member of group.members)

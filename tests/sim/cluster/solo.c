@@ -239,7 +239,7 @@ send_attach(struct user *user)
             .access = ACCESS_WRITE,
             .layout_version = SHM_LAYOUT_VERSION,
             .leader_epoch = -1,
-            .knows_solo = true});
+            .checks_caller = true});
 }
 
 static void

@@ -207,7 +207,7 @@ def test_rejected_position(brokers):
     def attach(client, offset, epoch):
         body = b"\0\x09position" + struct.pack(">ibi", 0, 1, 1)
         body += struct.pack(">BBBiBBq", 3, 0, 4, epoch, 1, 8, offset)
-        body += bytes([9, 1, 1])  # KnowsSolo
+        body += bytes([20, 1, 1])  # ChecksCaller
         return struct.unpack_from(">h", client.request(ATTACH_PARTITION, 0, body).raw, 5)[0]
 
     with kafka_wire.Client(str(other.socket)) as client:

@@ -21,7 +21,7 @@ from programs import OTHER, PANEL, SENSOR, Program, define
 pytestmark = programs.NEEDS
 
 SERVER, CALLER = SENSOR, PANEL
-FETCH, ATTACH_PARTITION, LAYOUT_VERSION = 1, 1000, 1007
+FETCH = 1
 
 SERVE = """
 ran, errors, gate = [], [], threading.Event()
@@ -152,16 +152,6 @@ READERS = {
     "Fetch": lambda bus: bus.busctl("consume", "-e", "-J", "-X", "direct=never", "s").stdout,
     "console": read_in_console,
 }
-
-
-def is_refused_as_old_reader(client):
-    """Attaches as libbus 0.6.0 does."""
-    client.send(ATTACH_PARTITION, 0, b"\0" + kafka_wire.attach("s", 1))
-    response = client.receive()
-    response.number("B")
-    code = response.number("h")
-    assert code in (0, LAYOUT_VERSION)
-    return code != 0
 
 
 @pytest.mark.parametrize("place", ["host", "container"])
@@ -381,36 +371,8 @@ def test_shm_is_emptied(bus):
     assert server.ran() == [*answered, (str(CALLER), "waits")]
 
 
-def test_old_reader(bus):
-    """An old libbus keeps the caller via busd if it was there first, and otherwise must fetch."""
-    define(bus, service(CALLER))
-    Server(bus)
-    with kafka_wire.Client(bus.socket) as old:
-        assert not is_refused_as_old_reader(old)
-        caller = Caller(bus)
-        caller.call("x")
-        assert "version 0.6.0" in caller.reason()
-
-    Caller(bus).wait_direct()
-    with kafka_wire.Client(bus.socket) as old:
-        assert is_refused_as_old_reader(old)
-
-
-def test_old_caller(bus):
-    """A caller with libbus 0.6.0 stays via busd, so that its old servers need not fetch."""
-    define(bus, service(CALLER))
-    bus.directory.chmod(0o755)
-    with harness.as_user(CALLER):
-        old = kafka_wire.Client(bus.socket)
-
-    with old, kafka_wire.Client(bus.socket) as reader:
-        old.send(ATTACH_PARTITION, 0, b"\0" + kafka_wire.attach("s", 2))
-        old.receive()
-        assert not is_refused_as_old_reader(reader)
-
-
 def test_way_back():
-    """While the bus can go back to 0.6.0, which would check no name, requests pass through busd."""
+    """With metadata.version 1, whose first busd checks no name, requests pass through busd."""
     with harness.Bus(settings={"metadata.version.max": 1}) as bus:
         bus.start()
         define(bus, service(CALLER))

@@ -115,7 +115,6 @@ put_attach(struct buf *out, int8_t access)
         .partition = partition,
         .access = access,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true,
         .checks_caller = true};
     put_request(out, API_ATTACH_PARTITION, &request);
 }

@@ -88,9 +88,9 @@ def _seal(records, count, producer=(-1, -1, -1), codec=0, timestamp=1000):
 
 
 def attach(topic, access, layout=1):
-    """Returns the fields of an AttachPartition request for partition 0, with the tag KnowsSolo."""
+    """Returns the fields of an AttachPartition request for partition 0, with ChecksCaller."""
     name = bytes([len(topic) + 1]) + topic.encode()
-    return name + struct.pack(">ibi", 0, access, layout) + bytes([1, 9, 1, 1])
+    return name + struct.pack(">ibi", 0, access, layout) + bytes([1, 20, 1, 1])
 
 
 def produce(topic, records, acks=-1, partition=0):

@@ -7,7 +7,6 @@ import kafka_wire as wire
 import pytest
 import tutorial
 import web
-from generated.any_request import ABSENT
 from generated.storing import Rejected, call
 from program import READER, WRITER, Program, define_news
 
@@ -124,15 +123,6 @@ def test_selector_that_busd_omits(bus, selector):
     publisher.start(f"publish(newer, range({SENT})); newer.has_subscribers()")
     harness.until(lambda: subscriber("s.poll(0.1)") or publisher.is_done(), "the other topic")
     assert not publisher.result()
-
-
-def test_omitted_selector_of_older_client(bus):
-    """libbus 0.6.0 does not report which topics it has checked, and must not stall them all."""
-    bus.start()
-    with wire.Client(bus.socket) as client:
-        selector = {"subscriber_id": 1, "text": "^" + "x" * 300, "needs_all": 1}
-        call(client, "ReportPositions", selectors=[{**selector, "listed_index": ABSENT}])
-        assert Program(bus)(f"{WAITING}; publish(p, range({SENT})); p.has_subscribers()")
 
 
 def test_subscribers_of_one_connection(bus):
@@ -275,7 +265,7 @@ def test_invalid_rolls(bus):
     for access, size, error in (1, 20000, 6), (2, 2**31 - 1, 10):
         with wire.Client(bus.socket) as client:
             version = {"layout_version": 1}
-            values = {"topic_name": "news", "access": access, "knows_solo": 1, **version}
+            values = {"topic_name": "news", "access": access, "checks_caller": 1, **version}
             log = call(client, "AttachPartition", **values)
             values = {"topic_id": log["topic_id"], "generation": log["generation"], **version}
             with pytest.raises(Rejected) as rejection:

@@ -14,10 +14,8 @@
 #include "unit/unit.h"
 
 #include <bus/bus.h>
-#include <fcntl.h>
 #include <poll.h>
 #include <string.h>
-#include <sys/mman.h>
 #include <unistd.h>
 
 #define SETTINGS(...) ((const char *const[]){__VA_ARGS__, NULL})
@@ -627,24 +625,6 @@ test_outcomes(void)
         CU_ASSERT_EQUAL(append_outcome(&rows[i].resolution, 5, 10, 20), rows[i].outcome);
 }
 
-static void
-test_short_broker_page(void)
-{
-    enum { BYTES_OF_0_6_0 = 40 };
-    const struct shm_broker_page old = {
-        .magic = SHM_BROKER_MAGIC, .layout = SHM_BROKER_LAYOUT_VERSION, .metadata_index = 7};
-    int fd = memfd_create("page", MFD_CLOEXEC | MFD_ALLOW_SEALING);
-    CU_ASSERT_EQUAL_FATAL(write(fd, &old, BYTES_OF_0_6_0), BYTES_OF_0_6_0);
-    CU_ASSERT_EQUAL_FATAL(fcntl(fd, F_ADD_SEALS, F_SEAL_SHRINK), 0);
-
-    const struct shm_broker_page *mapped;
-    CU_ASSERT_EQUAL_FATAL(shm_broker_page_map(fd, &mapped), 0);
-    CU_ASSERT_EQUAL(mapped->metadata_index, 7);
-    CU_ASSERT_EQUAL(mapped->full_until_ms, 0);
-    shm_broker_page_unmap(mapped);
-    close(fd);
-}
-
 static const struct unit_case cases[] = {
     {"follows the leader without using up retries", test_follows_leader},
     {"resends in sequence when a silent leader is replaced", test_silent_leader},
@@ -663,7 +643,6 @@ static const struct unit_case cases[] = {
     {"fails only the batch that the followers never received", test_corrupt_batch},
     {"reports batches in doubt on close", test_close_in_doubt},
     {"decides the outcome of a batch", test_outcomes},
-    {"maps the shorter broker page of 0.6.0", test_short_broker_page},
     {NULL, NULL},
 };
 

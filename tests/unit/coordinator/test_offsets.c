@@ -699,7 +699,7 @@ test_topic_is_protected(void)
     struct attach_partition_request attach = {.topic_name = OFFSETS_TOPIC,
         .access = 2,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true};
+        .checks_caller = true};
     const struct attach_partition_response *attached =
         api_fixture_call(&offsets_fx, 0, API_ATTACH_PARTITION, 0, &attach);
     CU_ASSERT_EQUAL(attached->error_code, BUS_ERR_INVALID_TOPIC_EXCEPTION);

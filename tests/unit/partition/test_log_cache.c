@@ -64,7 +64,7 @@ attach_to(int32_t partition)
         .partition = partition,
         .access = 1,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true};
+        .checks_caller = true};
     const struct attach_partition_response *response =
         api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &request);
     return response->error_code;

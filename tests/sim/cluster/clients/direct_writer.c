@@ -129,7 +129,7 @@ on_attach_broker(struct writer *w, int topic, const struct attach_broker_respons
             &(struct attach_partition_request){.topic_name = sim_topic_name(topic),
                 .access = ACCESS_WRITE,
                 .layout_version = SHM_LAYOUT_VERSION,
-                .knows_solo = true,
+                .checks_caller = true,
                 .leader_epoch = -1});
 }
 

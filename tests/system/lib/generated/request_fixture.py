@@ -115,7 +115,7 @@ class Fixture:
             "ops.value": 1e15,
             "feature": "metadata.version",
             "layout_version": 1,
-            "knows_solo": 1,
+            "checks_caller": 1,
             "copied.partitions": 1,
             "is_cancel": 1,
             "transaction_timeout_ms": 60000,

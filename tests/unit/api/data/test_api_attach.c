@@ -43,7 +43,7 @@ attach_to(int client, const char *topic, int32_t partition, int8_t access)
         .partition = partition,
         .access = access,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true};
+        .checks_caller = true};
     const struct attach_partition_response *response =
         api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
     CU_ASSERT_EQUAL(response->error_code != 0, response->error_message != NULL);
@@ -118,7 +118,7 @@ test_other_pids(void)
     struct attach_partition_request declining = {.topic_name = "t",
         .access = WRITE,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true,
+        .checks_caller = true,
         .declines = true};
     const struct attach_partition_response *response =
         api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &declining);
@@ -173,14 +173,14 @@ test_rejects(void)
     struct attach_partition_request old = {.topic_name = "t",
         .access = READ,
         .layout_version = SHM_LAYOUT_VERSION + 1,
-        .knows_solo = true};
+        .checks_caller = true};
     response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);
 
-    /* A client without KnowsSolo would trust the files of a sole writer. */
+    /* A client without ChecksCaller would trust the files of a sole writer. */
     old.layout_version = SHM_LAYOUT_VERSION;
-    old.knows_solo = false;
+    old.checks_caller = false;
     response = api_fixture_call(&f, 0, API_ATTACH_PARTITION, 0, &old);
     CU_ASSERT_EQUAL(response->error_code, BUS_ERR_LAYOUT_VERSION);
     CU_ASSERT_EQUAL(f.clients[0].response.fd_count, 0);

@@ -187,7 +187,7 @@ fill_value(const struct field *field, int16_t version, const struct probe *probe
         *(int32_t *)out = 1 << 20;
     else if (strcmp(field->name, "layout_version") == 0)
         memcpy(out, &(int32_t){SHM_LAYOUT_VERSION}, field->type == FIELD_I32 ? 4 : 2);
-    else if (strcmp(field->name, "knows_solo") == 0)
+    else if (strcmp(field->name, "checks_caller") == 0)
         *(bool *)out = true;
 }
 
@@ -514,8 +514,10 @@ test_group_acl_shows_no_topic(void)
 static int16_t
 attach_reader(const char *topic)
 {
-    struct attach_partition_request request = {
-        .topic_name = topic, .access = 1, .layout_version = SHM_LAYOUT_VERSION, .knows_solo = true};
+    struct attach_partition_request request = {.topic_name = topic,
+        .access = 1,
+        .layout_version = SHM_LAYOUT_VERSION,
+        .checks_caller = true};
     const struct attach_partition_response *response =
         call(OUTSIDER, API_ATTACH_PARTITION, 0, &request);
     return response->error_code;

@@ -694,7 +694,7 @@ attach(int client, int8_t access)
     struct attach_partition_request request = {.topic_name = "t",
         .access = access,
         .layout_version = SHM_LAYOUT_VERSION,
-        .knows_solo = true};
+        .checks_caller = true};
     return api_fixture_call(&f, client, API_ATTACH_PARTITION, 0, &request);
 }
 
