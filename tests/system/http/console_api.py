@@ -471,6 +471,22 @@ def test_paging():
         assert bus.stop() == 0, bus.busd.tail()
 
 
+def test_paging_of_groups():
+    """A page of groups begins with the entry that the request names."""
+    with harness.Bus(settings=web.LISTENER) as bus:
+        bus.start()
+        bus.busctl("queue", "create", "queue")
+        bus.busctl("topic", "create", "t")
+        for name in "first", "second":
+            bus.busctl("group", "reset", name, "t", "--to", 0, "--execute")
+
+        names = [group["name"] for group in listed(bus, "groups")]
+        assert sorted(names) == ["first", "queue", "second"]
+        for entry, name in enumerate(names):
+            assert get(bus, "groups", entry=entry)["groups"][0]["name"] == name
+        assert get(bus, "groups", entry=len(names))["groups"] == []
+
+
 def test_rights_change_during_query():
     """If a change of rights fails another broker's query, the next one does not get its records."""
     with cluster.Cluster(0, settings=SETTINGS) as two:

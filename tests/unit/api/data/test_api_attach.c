@@ -607,6 +607,35 @@ test_change_awaits_revocation(void)
 }
 
 static void
+test_attach_awaits_maintenance(void)
+{
+    set_up((const char *[]){"storage.type=memory", "retention.bytes=4194304", nullptr});
+    CU_ASSERT_EQUAL_FATAL(attach_to(1, "t", 0, READ)->access, READ);
+    struct uuid id = api_fixture_topic_id(&f, "t");
+    struct log *log = log_cache_find(&f.broker.cache, id.b, 0)->log;
+    uint32_t solo_generation;
+    CU_ASSERT_EQUAL_FATAL(log_begin_solo(log, API_FIXTURE_OTHER_UID, &solo_generation), 0);
+
+    /* A trusted writer ends the solo generation, but that must wait while this lock is held. */
+    pthread_mutex_lock(&log->maintenance_lock);
+    const struct attach_partition_request request = {.topic_name = "t",
+        .access = WRITE,
+        .layout_version = SHM_LAYOUT_VERSION,
+        .checks_caller = true};
+    CU_ASSERT_EQUAL(api_fixture_send(&f, 0, API_ATTACH_PARTITION, 0, &request), API_PARKED);
+    api_fixture_advance(&f, LOG_RETRY_MS);
+    CU_ASSERT_PTR_NULL(api_fixture_response(&f, 0));
+
+    pthread_mutex_unlock(&log->maintenance_lock);
+    api_fixture_advance(&f, LOG_RETRY_MS);
+    const struct attach_partition_response *response = api_fixture_response(&f, 0);
+    CU_ASSERT_PTR_NOT_NULL_FATAL(response);
+    CU_ASSERT_EQUAL(response->access, WRITE);
+    CU_ASSERT((uint32_t)response->generation > solo_generation);
+    tear_down();
+}
+
+static void
 test_doorbell_is_sealed(void)
 {
     int fd = shm_doorbell_create();
@@ -639,6 +668,7 @@ static const struct unit_case cases[] = {
     {"one user cannot keep all partitions open", test_open_partitions_are_shared},
     {"a revoked writer cannot lock later writers out", test_revoked_writer_keeps_lock_file},
     {"the response to a change follows its revocations", test_change_awaits_revocation},
+    {"an attach that finds maintenance running is retried", test_attach_awaits_maintenance},
     {"a reader cannot resize or seal a doorbell", test_doorbell_is_sealed},
     {NULL, NULL},
 };
