@@ -182,12 +182,13 @@ PHONY += list-distfiles soak soak-cluster soak-long
 # line of its own, so that it receives SIGTERM. If it fails, summary.sh finds a result that is bad or
 # missing.
 #
-# The rule for config.h runs even if nothing has changed, and make postpones what depends on it. The
-# test programs, which take longest, would then start after all the scripts. They are up to date
-# here, so the inner make skips that rule.
+# The rules for config.h and programs.h run even if nothing has changed, and make postpones what
+# depends on them. The test programs, which take longest, would then start after all the scripts.
+# They are up to date here, so the inner make skips those rules.
 check-TESTS: $(check_PROGRAMS) $(check_LTLIBRARIES) $(CHECK_NEEDS)
 	@rm -f $(TEST_SUITE_LOG) $(TEST_LOGS) $(TEST_LOGS:.log=.trs)
-	-@$(MAKE) $(AM_MAKEFLAGS) --assume-old=config.h $(TEST_SUITE_LOG)
+	-@$(MAKE) $(AM_MAKEFLAGS) --assume-old=config.h --assume-old=libbus/base/programs.h \
+		$(TEST_SUITE_LOG)
 	@$(BASH) $(srcdir)/tests/lib/summary.sh $(TEST_LOGS)
 
 clean-local:

@@ -215,7 +215,7 @@ shm_slot_prepare(struct shm_control *control, int64_t seq, int64_t base_offset, 
         atomic_fetch_or_explicit(&slot->published, SHM_SEALED, memory_order_seq_cst);
 }
 
-/* An older busd does not write the word, so its upper half says to which segment it belongs. */
+/* The upper half of the word says to which segment it belongs. */
 void
 shm_slot_set_file(struct shm_control *control, int64_t seq, int64_t file_id)
 {

@@ -8,11 +8,11 @@ import subprocess
 import harness
 import pytest
 
-# The linter prints the files that it gets, and fails if one contains "bad".
+# The linter prints the files that it gets, and fails if one contains "bad". EDIT runs before that.
 LINT = """
 . "$LIBRARY"
-linter() { echo "checks $*"; ! grep -q bad "$@"; }
-sha256sum a b | lint_changed "$CONFIGURATION" linter
+linter() { echo "checks $*"; eval "$EDIT"; ! grep -q bad "$@"; }
+lint_changed "$CONFIGURATION" sha256sum linter a b
 """
 
 
@@ -36,9 +36,9 @@ def test_linter_skips_what_it_has_passed(tree):
     """A linter skips a file only if it has passed that text, with that script and configuration."""
     script, library = tree / "lint.sh", harness.SOURCE / "tests/lint/files.sh"
 
-    def lint(configuration="", cache=tree.parent / "cache"):
+    def lint(configuration="", cache=tree.parent / "cache", edit=""):
         variables = {"LIBRARY": library, "CONFIGURATION": configuration, "SHMBUS_CACHE": cache}
-        done = run("bash", script, top_srcdir=tree, **variables)
+        done = run("bash", script, top_srcdir=tree, EDIT=edit, **variables)
         return done.returncode, done.stdout.partition("checks")[2].split()
 
     script.write_text(LINT)
@@ -49,6 +49,9 @@ def test_linter_skips_what_it_has_passed(tree):
 
     (tree / "b").write_text("bad")
     assert lint() == lint() == (1, ["b"])
+    assert lint(edit="echo corrected >b") == (0, ["b"])
+    (tree / "b").write_text("bad")
+    assert lint() == (1, ["b"])
     (tree / "b").write_text("corrected")
     assert lint() == (0, ["b"])
 

@@ -41,11 +41,13 @@ select_flags() {
     mapfile -t -O "${#flags[@]}" flags <<<"$COMMON_FLAGS"
 }
 
-# print_digest SOURCE: prints its line for lint_changed, which covers each header that it includes.
+# print_digest SOURCE: prints its line for lint_changed. That covers each header that it includes,
+# and which of those the filter names. Their lines there follow from their text and the last release.
 print_digest() {
-    local digest
+    local inputs digest
     select_flags "$1"
-    digest=$(clang-22 -M -MT '' "${flags[@]}" "$1" | tr -d ':\\' | xargs cat | sha256sum)
+    inputs=$(clang-22 -M -MT '' "${flags[@]}" "$1" | tr ':\\\n' ' ')
+    digest=$({ xargs cat <<<"$inputs" && grep -oF "$FILTERED" <<<"$inputs"; } | sha256sum)
     echo "${digest%% *}  $1"
 }
 
@@ -58,13 +60,14 @@ analyze() {
 for_each() {
     printf '%s\n' "${@:2}" | xargs -P "${SHMBUS_JOBS:-$(nproc)}" -I {} bash -c '"$@"' bash "$1" {}
 }
+print_digests() { for_each print_digest "$@"; }
+run_clang_tidy() { for_each analyze "$@"; }
 
 COMMON_FLAGS=$(printf '%s\n' "$@")
-export COMMON_FLAGS
+FILTERED=${LINE_FILTER:+$(jq -r '.[].name' <<<"$LINE_FILTER")}
+export COMMON_FLAGS FILTERED
 export -f analyze print_digest select_flags
 
-# The filter follows from the last release and from the text of the files.
 configuration="$COMMON_FLAGS $(<.clang-tidy) ${LINE_FILTER:+$last_release}"
-set -o pipefail
-for_each print_digest "${sources[@]}" | lint_changed "$configuration" for_each analyze
+lint_changed "$configuration" print_digests run_clang_tidy "${sources[@]}"
 echo "clang-tidy found nothing in ${#sources[@]} files"

@@ -39,24 +39,26 @@ require_version() {
     exit 77
 }
 
-# lint_changed CONFIGURATION COMMAND…: runs the linter COMMAND with those files as further arguments
-# that it has not yet passed. The input has a line "DIGEST  FILE" for each file, as from sha256sum.
+# lint_changed CONFIGURATION DIGESTS LINTER FILE…: runs the function LINTER on those of the files
+# that it has not yet passed. Without SHMBUS_CACHE, nothing is remembered.
 #
-# The digest must cover all that the linter reads for that file. CONFIGURATION is any other text
-# that affects the result, except for the lint's own script and the versions that it requires.
-# Without SHMBUS_CACHE, nothing is remembered.
+# The command DIGESTS prints "DIGEST  FILE" for each of its arguments, as sha256sum does. A digest
+# covers all that the linter reads for that file. CONFIGURATION is any other text that affects the
+# result, except for the lint's own script and the versions that it requires.
 lint_changed() {
-    local key passed=/dev/null changed
-    if [ -n "${SHMBUS_CACHE-}" ]; then
-        key=$(printf '%s\n' "$lint_scripts" "$lint_versions" "${@//"$PWD"/}" | sha256sum)
-        passed=$SHMBUS_CACHE/lint/${key%% *}
-        mkdir -p "${passed%/*}" && touch "$passed" || return
-    fi
+    local configuration=${1//"$PWD"/} digests=$2 linter=$3 key passed lines changed
+    [ -n "${SHMBUS_CACHE-}" ] || { "$linter" "${@:4}"; return; }
 
-    mapfile -t changed < <(grep -vxFf "$passed")
-    echo "files that have changed since they passed: ${#changed[@]}"
+    key=$(printf '%s\n' "$lint_scripts" "$lint_versions" "$configuration" "$linter" | sha256sum)
+    passed=$SHMBUS_CACHE/lint/${key%% *}
+    mkdir -p "${passed%/*}" && touch "$passed" && lines=$("$digests" "${@:4}") || return
+    mapfile -t changed < <(grep -vxFf "$passed" <<<"$lines" | cut -d ' ' -f 3-)
+    echo "$linter: ${#changed[@]} of $(($# - 3)) files have changed since they passed"
     [ "${#changed[@]}" -gt 0 ] || return 0
-    "${@:2}" "${changed[@]#*  }" && printf '%s\n' "${changed[@]}" >>"$passed"
+    "$linter" "${changed[@]}" || return
+
+    # If a file was edited meanwhile, the linter may have read either text, so neither is recorded.
+    "$digests" "${changed[@]}" | grep -xFf <(echo "$lines") >>"$passed" || true
 }
 
 last_release=$(<tests/lib/last_release)

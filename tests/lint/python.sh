@@ -8,8 +8,13 @@ require_version flake8 5.0.4
 mapfile -t sources < <(files '*.py')
 mapfile -t stubs < <(files '*.pyi')
 
+# If all its files are in bindings/python, black would otherwise obey the pyproject.toml there.
+run_black() {
+    black --check --config /dev/null --line-length 100 "$@"
+}
+
 bad=0
-sha256sum "${sources[@]}" "${stubs[@]}" | lint_changed '' black --check --line-length 100 ||
-    { echo "to fix it: black -l 100 FILE" && bad=1; }
-sha256sum "${sources[@]}" | lint_changed "$(<.flake8)" flake8 || bad=1
+lint_changed '' sha256sum run_black "${sources[@]}" "${stubs[@]}" ||
+    { echo "to fix it: black --config /dev/null -l 100 FILE" && bad=1; }
+lint_changed "$(<.flake8)" sha256sum flake8 "${sources[@]}" || bad=1
 exit "$bad"

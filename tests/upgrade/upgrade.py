@@ -116,9 +116,9 @@ def old_bus(bus):
 
 
 @pytest.fixture
-def old_cluster(monkeypatch):
+def old_cluster(monkeypatch, version):
     monkeypatch.setattr(cluster.Broker, "daemon", OLD_BUSD)
-    with cluster.Cluster(3) as brokers:
+    with cluster.Cluster(3, settings={"metadata.version.max": version}) as brokers:
         yield brokers
 
 
@@ -179,10 +179,10 @@ def test_lone_ordinary_program(old_bus, kind):
         assert {use["path"] for use in uses if use["access"] == "write"} == {"busd"}
 
 
-@pytest.mark.parametrize("user", ["root", STRANGER])
-def test_rolling_upgrade(old_cluster, user):
-    """Three brokers are upgraded in turn, go back, and are upgraded for good, under programs of
-    {user}."""
+@pytest.mark.parametrize("user, version", [("root", 2), (STRANGER, 2), (STRANGER, 1)])
+def test_rolling_upgrade(old_cluster, user, version):
+    """Three brokers with metadata.version {version} are upgraded in turn, go back, and are upgraded
+    for good, under programs of {user}."""
     prepare_for(old_cluster.node(1), user)
     with traffic.Traffic(old_cluster.node(1).directory) as programs:
         for broker, kind in zip(old_cluster, CLIENTS):
