@@ -17,12 +17,10 @@ try {
 
     shmbus::Consumer consumer(bus);
     consumer.assign({{"greetings", 0, shmbus::offset_beginning}});
-    while (auto records = consumer.poll()) {
-        for (const auto &record : records) {
-            std::cout << record.value().text() << '\n';
-            if (record.offset() == sent.offset)
-                consumer.stop();
-        }
+    for (const auto &record : consumer) {
+        std::cout << record.value().text() << '\n';
+        if (record.offset() == sent.offset)
+            consumer.stop();
     }
 } catch (const shmbus::Error &error) {
     std::cerr << "hello: " << error.what() << '\n';

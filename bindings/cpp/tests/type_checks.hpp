@@ -16,6 +16,7 @@ static_assert(!std::is_copy_constructible_v<Topic> && std::is_move_assignable_v<
 static_assert(!std::is_copy_constructible_v<Consumer> && std::is_move_assignable_v<Consumer>);
 static_assert(!std::is_move_constructible_v<Record> && !std::is_move_constructible_v<Loan>);
 static_assert(std::forward_iterator<Records::iterator>);
+static_assert(std::ranges::input_range<Consumer>);
 static_assert(!Plain<std::string> && !Plain<int *>);
 static_assert(!std::is_convertible_v<std::vector<int>, Bytes>);
 static_assert(std::is_trivially_copyable_v<MessageView> && BytesView("value").size() == 5);
