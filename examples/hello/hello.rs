@@ -14,12 +14,11 @@ fn main() -> shmbus::Result<()> {
 
     let mut consumer = Consumer::new(&bus, &Config::new())?;
     consumer.assign(&[TopicPartition::new("greetings", 0, shmbus::OFFSET_BEGINNING)])?;
-    while let Some(records) = consumer.next_records()? {
-        for record in records {
-            println!("{}", String::from_utf8_lossy(record.value().unwrap_or_default()));
-            if record.offset() == sent.offset {
-                records.consumer().stop();
-            }
+    let mut records = consumer.records();
+    while let Some(record) = records.next_record()? {
+        println!("{}", String::from_utf8_lossy(record.value().unwrap_or_default()));
+        if record.offset() == sent.offset {
+            records.consumer().stop();
         }
     }
     Ok(())
