@@ -1,6 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests the loop over single records. binding_test.cpp includes this after its fixture.
+// Tests the loop over single records.
 #pragma once
+
+#include "fixture.hpp"
+
+#include <ranges>
 
 // What a loop over the records "a", "b" and "c" does at "b". The action returns true for a `break`.
 struct LoopEnd {
