@@ -176,9 +176,10 @@ int bus_responder_close(struct bus_responder **responder, int timeout_ms);
  * A worker may call bus_ack() at once: the acknowledgement is sent only when the reply is in its
  * log, or has failed for good, which is logged.
  *
- * If records of this process with acks=all have failed since the request was polled, the requester
- * gets REMOTE_ERROR instead. While they are failing or busd's disk is full, the call first waits
- * for them, up to request.timeout.ms.
+ * The reply depends on the records with acks=all that this thread has sent, without waiting for
+ * them, since the request was polled. If one of their topics has lost records of this process in
+ * that time, the requester gets REMOTE_ERROR instead. While such a topic is failing or busd's disk
+ * is full, the call first waits for them, up to request.timeout.ms.
  *
  * Fails with INVALID_RECORD if the record is not a well-formed request, or asks for a reply to a
  * topic other than S.replies and S.replies.NAME. Otherwise fails as bus_producer_topic() and

@@ -21,8 +21,8 @@ struct writer_dirty {
 
 /**
  * Records that the calling thread adds a record for whose result it does not wait: for the next
- * round, and for that thread's next flush. Returns 0 or NO_MEMORY. Writer lock held; see
- * writer_track_send().
+ * round, and for that thread's next flush and its replies. Returns 0 or NO_MEMORY. Writer lock
+ * held; see writer_track_send().
  */
 int dirty_add(struct partition_writer *writer);
 

@@ -36,7 +36,8 @@ struct writer_delay {
 struct writer_report {
     int path_reason; /* enum path_reason */
     struct writer_delay delay;
-    uint64_t recovery_bytes; /* the counters.bytes at which a loss is over, or 0 */
+    /* The counters.bytes at which a loss is over, or 0. Any thread may read it, like those. */
+    _Atomic uint64_t recovery_bytes;
 };
 
 /** Returns the static text of an enum path_reason. */

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which failures concern the flush of a thread or an asyncio task.
+"""Which failures concern the flush or the reply of a thread or an asyncio task.
 
 Threads and tasks may share a producer. The flush of one may then raise an error before another,
 whose record has failed, begins its own flush. So the producer counts its failures, and each sender
@@ -9,11 +9,14 @@ knows neither the tasks nor which records have a callback in Python.
 
 from __future__ import annotations
 
+import contextvars
 import math
 import sys
 import threading
 import weakref
-from typing import Any, Callable
+from typing import Any, Callable, Generic, TypeVar
+
+T = TypeVar("T")
 
 
 class Sender:
@@ -42,15 +45,15 @@ class Sender:
         return count() if failures is None else failures
 
 
-class Senders(threading.local):
-    """The senders of one producer. Each thread sees its own, and those of its tasks."""
+class Senders(threading.local, Generic[T]):
+    """A state for each sender. Each thread sees its own, and those of its tasks."""
 
-    def __init__(self) -> None:
-        self.thread = Sender()
-        self._tasks: weakref.WeakKeyDictionary[Any, Sender] = weakref.WeakKeyDictionary()
+    def __init__(self, create: Callable[[], T]) -> None:
+        self.thread, self._create = create(), create
+        self._tasks: weakref.WeakKeyDictionary[Any, T] = weakref.WeakKeyDictionary()
 
-    def current(self) -> Sender:
-        """Returns the sender of the running task, or else that of the thread."""
+    def current(self) -> T:
+        """Returns the state of the running task, or else that of the thread."""
         # Importing asyncio would take longer than the rest of this package. Unlike the public
         # functions, _get_running_loop() raises no exception, which would double the cost of a send.
         # The function is missing while another thread is still importing its module.
@@ -62,5 +65,22 @@ class Senders(threading.local):
 
         sender = self._tasks.get(task)
         if sender is None:
-            sender = self._tasks[task] = Sender()
+            sender = self._tasks[task] = self._create()
         return sender
+
+
+# ---- replies ------------------------------------------------------------------------------------
+
+# A reply depends on the topics to which its handler has sent. A bytearray holds libbus's list of
+# those. A Server gives each call of its handler a new one, which the handler's tasks and its calls
+# of to_thread() inherit. With a bare Responder, the handler is the thread or task that replies.
+handler_topics: contextvars.ContextVar[bytearray] = contextvars.ContextVar("topics")
+_sender_topics = Senders(bytearray)
+
+has_responder = False  # until there has been one, produce() need not record its topics
+
+
+def sent_topics() -> bytearray:
+    """Returns the list of topics of the caller's handler."""
+    topics = handler_topics.get(None)
+    return _sender_topics.current() if topics is None else topics

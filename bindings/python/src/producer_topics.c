@@ -3,10 +3,42 @@
  */
 #include "producer.h"
 
+#include <string.h>
+
+bool
+recent_topics_load(PyObject *bytes, struct bus_recent_topics *list)
+{
+    if (!PyByteArray_Check(bytes)) {
+        PyErr_SetString(PyExc_TypeError, "the list of topics must be a bytearray");
+        return false;
+    }
+
+    if (PyByteArray_Size(bytes) == sizeof *list)
+        memcpy(list, PyByteArray_AsString(bytes), sizeof *list);
+    else
+        *list = (struct bus_recent_topics){0};
+    return true;
+}
+
 PyObject *
 producer_has_topic(struct producer *self, PyObject *name)
 {
     return PyBool_FromLong(producer_find_topic(self, name) != NULL);
+}
+
+PyObject *
+producer_record_send(struct producer *self, PyObject *const *args, Py_ssize_t count)
+{
+    struct bus_recent_topics list;
+    if (!check_argument_count(count, 2, 2) || !recent_topics_load(args[1], &list) ||
+        PyByteArray_Resize(args[1], sizeof list) < 0)
+        return NULL;
+
+    const struct bus_topic *topic = producer_find_topic(self, args[0]);
+    if (topic)
+        bus_recent_topics_add(&list, topic);
+    memcpy(PyByteArray_AsString(args[1]), &list, sizeof list);
+    return new_reference(Py_None);
 }
 
 PyObject *

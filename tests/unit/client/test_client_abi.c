@@ -87,6 +87,8 @@ static const struct {
     SIZE(bus_request_copy, 64),
     AT(bus_request_copy, partition, 0), AT(bus_request_copy, offset, 8),
     AT(bus_request_copy, headers, 16), AT(bus_request_copy, header_count, 24),
+    AT(bus_request_copy, sent, 32),
+    SIZE(bus_recent_topics, 392),
     SIZE(bus_request_result, 136),
     AT(bus_request_result, id, 0), AT(bus_request_result, error, 8),
     AT(bus_request_result, reply, 16),
