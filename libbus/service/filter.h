@@ -3,7 +3,8 @@
  *
  * The filter reads the receipts only when another server may have had a request. It loads them when
  * the server starts, goes back, or takes over from another one. It updates them for the requests
- * that exist by then, and for one that arrives late. Other requests cost no call to busd.
+ * that exist by then, and for one that arrives late. For those requests, it also reads the private
+ * reply topic that they name. Other requests cost no call to busd.
  *
  * Thread: the consumer's.
  */
@@ -41,8 +42,8 @@ enum request_action {
 /**
  * Decides on a record of any topic. `handovers` must change whenever the consumer may get the
  * requests of another server as first deliveries. Blocks: like request_filter_prepare(), and now
- * and then up to half a second for a call to the leader. Sets RECORD_USER_IS_CHECKED in a request
- * that may run, if that applies.
+ * and then like private_replies_find() or for a call to the leader. Sets RECORD_USER_IS_CHECKED in
+ * a request that may run, if that applies.
  */
 enum request_action request_filter_check(
     struct request_filter *list, struct bus_record *record, uint64_t handovers);
