@@ -4,6 +4,7 @@
 import asyncio
 import concurrent.futures
 import functools
+import itertools
 import signal
 import threading
 from unittest import mock
@@ -159,6 +160,28 @@ class RequestTest(BusTest):
         for call in futures[0].result, requester.request, lambda: responder.reply(late):
             with self.raises("WRONG_STATE", "closed"):
                 call()
+
+    def test_each_reply_names_the_highest_request_before_it_in_the_log(self):
+        """After a crash, only that shows which requests have lost their overwritten replies."""
+        threads, rounds, value = 8, 10, bytes(100000)
+        self.admin.create_topic(f"{self.topic}.replies", 1, memory_bytes="32m")
+        responder, requester, reader = self.responder(), self.requester(), self.reader()
+        futures = [requester.submit("", timeout=TIMEOUT) for _ in range(threads * rounds)]
+        requests, barrier = self.read(reader, len(futures)), threading.Barrier(threads)
+
+        def reply(first):
+            for request in requests[first::threads]:
+                barrier.wait(TIMEOUT)
+                responder.reply(request, value)
+
+        for future in [in_thread(reply, first) for first in range(threads)] + futures:
+            future.result(TIMEOUT)
+
+        reader.assign([f"{self.topic}.replies"])
+        replies = [dict(reply.headers()) for reply in self.read(reader, len(futures))]
+        answered = [each["bus_receipt"][4:12] for each in replies]
+        priors = [each["bus_prior"] for each in replies[1:]]
+        self.assertEqual(priors, list(itertools.accumulate(answered[:-1], max)))
 
     def test_closing_a_responder_reports_undelivered_replies(self):
         responder = shmbus.Responder(self.topic, self.config({"direct": "never"}))
