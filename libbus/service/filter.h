@@ -11,7 +11,9 @@
 #ifndef SERVICE_FILTER_H
 #define SERVICE_FILTER_H
 
-#include "reader/context.h"
+#include <bus/consumer.h>
+
+struct reader_context;
 
 /** The filter of one service, and the head of a list of them. */
 struct request_filter;

@@ -8,6 +8,7 @@
 #include "client/metadata.h"
 #include "service/answered.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -54,7 +55,7 @@ find_or_add(struct private_replies **list, const char *topic)
     if (count == TOPICS_MAX)
         private_replies_free(list);
     if ((replies = calloc(1, sizeof *replies))) {
-        strcpy(replies->topic, topic);
+        snprintf(replies->topic, sizeof replies->topic, "%s", topic);
         LL_PREPEND(*list, replies);
     }
     return replies;

@@ -29,8 +29,8 @@ struct private_query {
  * metadata_check_access(), router_check_leader() and answered_load() do. Blocks: up to two seconds,
  * or router_wait_ms() on a slow link.
  */
-int private_replies_find(
-    struct private_replies **list, const struct reader_context *context, struct private_query query);
+int private_replies_find(struct private_replies **list, const struct reader_context *context,
+    struct private_query query);
 
 /** Drops the receipts, for when the offsets of the requests may have started again. */
 void private_replies_clear(struct private_replies *list);

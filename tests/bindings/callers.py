@@ -73,10 +73,10 @@ class Service:
         self.bus, self.name, self.processes = bus, f"service{next(numbers)}", []
         self.server = SERVER
 
-    def define(self, callers, more=""):
+    def define(self, callers, more="", servers=f"user:{SERVER}"):
         """Applies the definition, and returns the topics that this has created."""
         path = self.bus.directory / f"{self.name}.conf"
-        path.write_text(f"[service {self.name}]\nservers=user:{SERVER}\ncallers={callers}\n{more}")
+        path.write_text(f"[service {self.name}]\nservers={servers}\ncallers={callers}\n{more}")
         planned = self.bus.busctl("apply", "--dry-run", path).stdout
         assert self.bus.busctl("apply", path).stdout == planned
         created = re.findall(r"topic (\S+): created", planned)
@@ -124,6 +124,10 @@ class Service:
     def busctl(self, user, *arguments, stdin=None):
         command = self.bus.program("busctl"), *arguments
         return self.bus.run(*command, stdin=stdin, **self.options(user))
+
+    def count_unfinished(self):
+        (queue,) = (row for row in self.bus.json("queue", "list") if row["queue"] == self.name)
+        return queue["waiting"] + queue["running"]
 
     def connect(self, user):
         """Returns a raw client, which can send what libbus would not."""
@@ -377,6 +381,48 @@ def test_private_replies(service):
     service.define(f"user:{WEB}, user:0")
     denied = service.busctl(KIOSK, "consume", "-e", f"{service.name}.replies.{KIOSK}")
     harness.expect_failure(denied, 1, "not authorized")
+
+
+def test_servers_read_private_replies(service):
+    """The listed servers can read the private replies, but servers = * opens them to none."""
+
+    def can_read(user):
+        return (
+            service.busctl(user, "consume", "-e", f"{service.name}.replies.{WEB}").returncode == 0
+        )
+
+    for servers, expected in (
+        (f"user:{SERVER}", [SERVER]),
+        (f"group:{KIOSK_GROUP}", [KIOSK]),
+        ("*", []),
+    ):
+        service.define(BOTH, servers=servers)
+        assert [user for user in (SERVER, KIOSK, "games") if can_read(user)] == expected
+
+
+SERVE_AND_LOG = """
+with shmbus.Server(NAME, CONFIG) as server:
+    print("serving", flush=True)
+    server.run(lambda request: print("runs", request.value().decode()) or bytes(300000))
+"""
+
+
+def test_kill_before_receipt(service):
+    """A call does not run again if its server is killed between the private reply and the copy of
+    its receipt."""
+    service.define(BOTH)
+    call = "shmbus.Requester(NAME).request({!r}, timeout=TIMEOUT)".format
+
+    # A large reply is appended at once, but its receipt lingers.
+    first = service.serve(SERVE_AND_LOG, config={"linger.ms": 900000})
+    service.run(WEB, call("answered"))
+    first.kill()
+    assert service.bus.partitions(f"{service.name}.replies")[0]["end_offset"] == 0
+
+    second = service.serve(SERVE_AND_LOG)
+    service.run(KIOSK, call("next"))
+    harness.until(lambda: service.count_unfinished() == 0, "the end of both requests")
+    assert second.lines() == ["serving", "runs next"]
 
 
 def test_running_caller_follows(service):

@@ -15,12 +15,12 @@ tests_sim_sim_LDFLAGS = $(AM_LDFLAGS) \
 	-Wl,--wrap=pthread_mutex_destroy,--wrap=log_open,--wrap=log_verify_tail,--wrap=log_rebuild \
 	-Wl,--wrap=log_clear_loss,--wrap=controller_count_restart,--wrap=generation_roll \
 	-Wl,--wrap=log_evict,--wrap=log_truncate,--wrap=log_restart_at,--wrap=controller_save \
-	-Wl,--wrap=request_client_boot,--wrap=log_append
-tests_sim_sim_LDADD = $(BUSD_LAYERS)
+	-Wl,--wrap=request_client_boot,--wrap=log_append \
+	-Wl,--wrap=client_log,--wrap=conn_call,--wrap=conn_is_connected,--wrap=local_broker_is_full \
+	-Wl,--wrap=router_call_leader,--wrap=router_check_leader,--wrap=router_wait_ms \
+	-Wl,--wrap=service_measure_skew
+tests_sim_sim_LDADD = libclient.la $(BUSD_LAYERS)
 tests_sim_sim_SOURCES = \
-	libbus/group/member.c \
-	libbus/group/subscribed_topics.c \
-	libbus/producer/direct/append_outcome.c \
 	tests/sim/cluster/bad_host/bad_host.c \
 	tests/sim/cluster/bad_host/clocks.c \
 	tests/sim/cluster/bad_host/corruption.c \
@@ -43,6 +43,8 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/checks/loop.h \
 	tests/sim/cluster/checks/metadata.c \
 	tests/sim/cluster/checks/metadata.h \
+	tests/sim/cluster/clients/blocking_calls.c \
+	tests/sim/cluster/clients/blocking_calls.h \
 	tests/sim/cluster/clients/client.h \
 	tests/sim/cluster/clients/connection.c \
 	tests/sim/cluster/clients/connection.h \
@@ -50,6 +52,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/clients/counter.c \
 	tests/sim/cluster/clients/direct_writer.c \
 	tests/sim/cluster/clients/group.c \
+	tests/sim/cluster/clients/libbus_wrappers.c \
 	tests/sim/cluster/clients/producer.c \
 	tests/sim/cluster/cluster.c \
 	tests/sim/cluster/cluster.h \
@@ -98,6 +101,7 @@ tests_sim_sim_SOURCES = \
 	tests/sim/cluster/share_group/calls.h \
 	tests/sim/cluster/share_group/lone_service.c \
 	tests/sim/cluster/share_group/plan.h \
+	tests/sim/cluster/share_group/private_reply.c \
 	tests/sim/cluster/share_group/queue.c \
 	tests/sim/cluster/share_group/queue.h \
 	tests/sim/cluster/share_group/schedule.c \

@@ -14,7 +14,7 @@
 static const struct sim_model *const models[] = {&sim_groups, &sim_producers, &sim_share_partition,
     &sim_cluster, &sim_bad_host, &sim_consumer_group, &sim_group_offsets, &sim_share_group,
     &sim_take_page, &sim_lone_service, &sim_transaction, &sim_transaction_bad_host,
-    &sim_transaction_race, &sim_mixed, &sim_counter, &sim_memory, &sim_solo};
+    &sim_transaction_race, &sim_mixed, &sim_counter, &sim_memory, &sim_solo, &sim_private_reply};
 
 enum {
     MODELS = sizeof models / sizeof models[0],

@@ -323,6 +323,17 @@ plant "take page: outlast the grace period of the next load" busd/share/page.c \
     'now_ms(l) + VALID_MS' 'INT64_MAX' \
     'expiry: '
 
+default_model=private-reply
+plant "private reply: read only the shared topic" libbus/service/filter.c \
+    'return rc > 0;' 'return false;' \
+    'finality: '
+plant "private reply: deny the servers its topic" busd/api/request/authorize.c \
+    'access.read = is_listed_server(api, session, topic);' ';' \
+    'finality: '
+plant "private reply: give a topic up after one failure" libbus/service/private_replies.c \
+    'router_check_leader(bus, topic, 0, deadline_ns)' '-BUS_ERR_LEADER_NOT_AVAILABLE' \
+    'finality: '
+
 default_model=memory
 plant "memory topic: read a snapshot's batch past the end" busd/partition/producer_tracker.c \
     'newest.base_offset < bounds->end_offset ?' 'true ?' \

@@ -49,6 +49,7 @@ extern const struct sim_model sim_counter;
 extern const struct sim_model sim_memory;
 extern const struct sim_model sim_mixed;
 extern const struct sim_model sim_lone_service;
+extern const struct sim_model sim_private_reply;
 extern const struct sim_model sim_solo;
 
 /** Returns a random number in [0, below). */

@@ -163,7 +163,7 @@ class RequestTest(BusTest):
 
     def test_each_reply_names_the_highest_request_before_it_in_the_log(self):
         """After a crash, only that shows which requests have lost their overwritten replies."""
-        threads, rounds, value = 8, 10, bytes(100000)
+        threads, rounds, value = 8, 6, bytes(300000)  # so large that a reply releases the GIL
         self.admin.create_topic(f"{self.topic}.replies", 1, memory_bytes="32m")
         responder, requester, reader = self.responder(), self.requester(), self.reader()
         futures = [requester.submit("", timeout=TIMEOUT) for _ in range(threads * rounds)]

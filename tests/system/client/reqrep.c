@@ -1069,6 +1069,7 @@ main(int argc, char **argv)
         {"held_answers", held_answers},
         {"held_receipt", held_receipt},
         {"failed_reply", failed_reply},
+        {"failed_receipt", failed_receipt},
         {"closed_responder", closed_responder},
         {"overtaken", overtaken},
         {"overtaken_by_other", overtaken_by_other},

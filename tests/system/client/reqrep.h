@@ -53,6 +53,9 @@ void held_receipt(void);
 /** Scenario: the topic of a queued reply is deleted. */
 void failed_reply(void);
 
+/** Scenario: the shared topic is deleted while the receipt of a private reply is queued. */
+void failed_receipt(void);
+
 /** Scenario: the responder is closed while a requester that reads nothing keeps the reply topic
  * full. */
 void closed_responder(void);

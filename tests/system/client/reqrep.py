@@ -143,6 +143,11 @@ def test_failed_reply(brokers):
     run("failed_reply", brokers.node(1), brokers.node(1))
 
 
+def test_failed_receipt(brokers):
+    """A receipt that fails is not logged as a reply that could not be delivered."""
+    run("failed_receipt", brokers.node(1), brokers.node(1))
+
+
 def test_closed_responder(brokers):
     """A request is repeated if its reply was still queued when its responder closed."""
     run("closed_responder", brokers.node(1), brokers.node(1))

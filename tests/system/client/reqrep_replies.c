@@ -157,6 +157,38 @@ failed_reply(void)
     CHECK_EQUAL(first_unfinished(), 1);
 }
 
+static void
+count_failed_receipts(void *count, enum bus_log_level level, const char *message)
+{
+    CHECK(!strstr(message, "cannot deliver the reply"));
+    if (level == BUS_LOG_WARNING && strstr(message, "cannot deliver the receipt"))
+        ++*(int *)count;
+}
+
+void
+failed_receipt(void)
+{
+    static int warnings;
+    bus_on_log(server, count_failed_receipts, &warnings);
+    bus_on_log(client, ignore_log, NULL);
+    use_private_topic();
+    open_lingering_responder();
+
+    /* The first reply leaves once its batch is full, and its receipt then lingers. */
+    CHECK(bus_request_start(requester, &hello, -1) > 0);
+    struct bus_record request = next_request();
+    for (int i = 0; i < 5; i++)
+        CHECK_EQUAL(bus_reply(responder, &request, &large), 0);
+    CHECK_EQUAL(next_result(requester).error, 0);
+
+    char shared[100];
+    snprintf(shared, sizeof shared, "%s.replies", service);
+    CHECK_EQUAL(bus_topic_delete(server, shared), 0);
+    CHECK_EQUAL(bus_responder_close(&responder, WAIT_MS), -BUS_ERR_UNKNOWN_TOPIC_OR_PARTITION);
+    CHECK(warnings > 0);
+    CHECK_EQUAL(bus_responder_open(server, service, NULL, &responder), 0); /* creates the topic */
+}
+
 void
 closed_responder(void)
 {

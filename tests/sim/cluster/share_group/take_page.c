@@ -9,7 +9,7 @@
  * - Completeness: in the end, each request is answered, and the leader has none left. The caller
  *   has no lease, so a load without a quorum may skip what was sent before that broker's start.
  *
- * Across loads, receipts prevent repeats. Those are part of libbus, and have system tests.
+ * Across loads, receipts prevent repeats. The model "private-reply" checks those.
  */
 #include "shm/take_page.h"
 #include "base/check.h"
