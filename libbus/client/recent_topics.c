@@ -6,6 +6,7 @@
 
 #include "record/crc32c.h"
 
+#include <pthread.h>
 #include <string.h>
 
 constexpr size_t ENTRIES = sizeof(struct bus_recent_topics){}.private_times / sizeof(uint64_t);
@@ -15,6 +16,29 @@ constexpr size_t OVERFLOW = 0;
 
 _Atomic uint64_t request_clock;
 thread_local struct bus_recent_topics topics_of_thread;
+
+static pthread_once_t exit_key_once = PTHREAD_ONCE_INIT;
+static pthread_key_t exit_key;
+static bool has_exit_key;
+
+static void
+on_thread_exit(void *)
+{
+    request_clock_tick();
+}
+
+static void
+create_exit_key(void)
+{
+    has_exit_key = pthread_key_create(&exit_key, on_thread_exit) == 0;
+}
+
+bool
+request_clock_tick_at_thread_exit(void)
+{
+    pthread_once(&exit_key_once, create_exit_key);
+    return has_exit_key && pthread_setspecific(exit_key, &exit_key) == 0;
+}
 
 static uint32_t
 id_of(const char *topic)

@@ -37,6 +37,9 @@ request_clock_tick(void)
     return atomic_fetch_add_explicit(&request_clock, 1, memory_order_relaxed) + 1;
 }
 
+/** Makes the end of this thread advance the clock. Returns false if the process has no key left. */
+[[nodiscard]] bool request_clock_tick_at_thread_exit(void);
+
 /** The entries of a list that are from `since` or later. `since` is above 0. */
 struct topics_since {
     const struct bus_recent_topics *list;
