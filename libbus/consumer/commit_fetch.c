@@ -103,8 +103,6 @@ fetch_offsets(struct bus_consumer *consumer, int32_t member_epoch, bool require_
     struct offset_fetch_request request = {.groups = &group,
         .groups_count = 1,
         .require_stable = require_stable,
-        .starts_at_beginning =
-            member_epoch >= 0 && consumer->settings.auto_offset_reset == SETTING_RESET_EARLIEST,
         .only_committed =
             member_epoch < 0 || consumer->settings.auto_offset_reset == SETTING_RESET_NONE};
     struct routed_call call = {

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: Apache-2.0
- * Builds the tags Positions and IsFinished of a heartbeat; see in_hand.h.
+ * Builds the tag Positions of a heartbeat; see in_hand.h.
  */
 #include "consumer/in_hand.h"
 
@@ -52,7 +52,7 @@ in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions
 }
 
 void
-in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader, int64_t handled_end)
+in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader)
 {
     /* Relaxed: only this thread stores these. */
     if (reader != atomic_load_explicit(&in_hand->reader, memory_order_relaxed))
@@ -63,13 +63,11 @@ in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader, int64
         .partition = reader->partition,
         .offset = first,
         .in_hand = last + 1 - first};
-    in_hand->is_finished = handled_end > last;
 }
 
 void
 in_hand_put_last_poll(struct in_hand *in_hand, struct consumer_group_heartbeat_request *request)
 {
-    request->is_finished = in_hand->is_finished;
     request->positions_count = in_hand->kept.in_hand > 0;
     request->positions = &in_hand->kept;
 }

@@ -20,7 +20,6 @@ struct in_hand {
     _Atomic int64_t first_offset, last_offset;
 
     /* Only for the owner, whose final leave follows the end of the readers. */
-    bool is_finished; /* the last poll has returned no error, and no record that is unhandled */
     struct consumer_group_heartbeat_request_position kept; /* see in_hand_keep() */
 };
 
@@ -41,6 +40,13 @@ in_hand_set(struct in_hand *in_hand, const struct position_entry *reader,
     atomic_store_explicit(&in_hand->reader, reader, memory_order_relaxed);
 }
 
+/** Returns true if the last poll has returned records. Thread: any. */
+static inline bool
+in_hand_has_records(const struct in_hand *in_hand)
+{
+    return atomic_load_explicit(&in_hand->reader, memory_order_relaxed) != nullptr;
+}
+
 /** Makes the heartbeats include a reader's position. Thread: owner. */
 static inline void
 in_hand_adopt(const struct in_hand *in_hand, struct position_entry *reader)
@@ -59,14 +65,10 @@ void in_hand_disown(const struct in_hand *in_hand, struct positions *positions);
 void in_hand_put_positions(const struct in_hand *in_hand, struct positions *positions,
     struct arena *arena, struct consumer_group_heartbeat_request *request);
 
-/**
- * Remembers the records in hand if they are of `reader`, which is about to end. The program has
- * handled those before `handled_end`. Thread: owner.
- */
-void in_hand_keep(
-    struct in_hand *in_hand, const struct position_entry *reader, int64_t handled_end);
+/** Remembers the records in hand if they are of `reader`, which is about to end. Thread: owner. */
+void in_hand_keep(struct in_hand *in_hand, const struct position_entry *reader);
 
-/** Adds how the last poll has ended to the final leave, which borrows that. Thread: owner. */
+/** Adds those records to the final leave, which borrows them. Thread: owner. */
 void in_hand_put_last_poll(
     struct in_hand *in_hand, struct consumer_group_heartbeat_request *request);
 

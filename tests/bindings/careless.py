@@ -22,6 +22,7 @@ import itertools
 import os
 import re
 import signal
+import struct
 import subprocess
 import sys
 import typing
@@ -492,6 +493,35 @@ def test_cell(tools, bus, cell):
     exempt = {rule for exemption in exemptions for rule in exemption.rules}
     broken = [f"{rule}, but {details}" for rule, details in violations(trial) if rule not in exempt]
     assert not broken, "\n".join([*broken, *(f"{run.name}:\n{run.err()}" for run in trial.runs)])
+
+
+@pytest.mark.parametrize(
+    "language", [pytest.param(name, marks=LANGUAGES[name]) for name in ("cpp", "asyncio", "rust")]
+)
+def test_error_is_a_crash(tools, bus, language):
+    """Health names a group whose {language} program keeps ending with an error at one record."""
+    variables = {name: tools.env[name] for name in ("LD_LIBRARY_PATH", "PYTHONPATH")}
+    cell = Cell(
+        "catching_pipeline" if language == "cpp" else "pipeline", language, "direct", "error"
+    )
+    trial = Trial(bus, cell, build(tools, language), variables)
+
+    clock = bus.directory / "clock"
+    clock.write_bytes(bytes(24))
+    shim = {"LD_PRELOAD": str(harness.SHIM), "SHMBUS_WALL": str(clock)}
+    bus.start(env=bus.environment(extra=shim))
+    for topic in "inputs", "results":
+        bus.busctl("topic", "create", topic)
+    trial.supply([0])
+    bus.busctl("group", "reset", "inputs", "inputs", "--to", "beginning", "--execute")
+
+    for run in range(4):
+        with open(clock, "r+b") as file:
+            file.write(struct.pack("qq", 0, 11 * run))
+        trial.start_program()
+        trial.feed(["fail"])
+        trial.run.wait(END_TIMEOUT_S)
+    assert "inputs in inputs:0 at offset 0 (4 members" in bus.problem("stuck_groups")
 
 
 def test_exemptions():

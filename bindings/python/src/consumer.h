@@ -24,6 +24,8 @@ struct consumer {
     struct bus_consumer *handle; /* NULL once closed */
     bool is_closing;
     bool is_stopped; /* unlike the flag of libbus, this outlasts the handle */
+    bool has_failed; /* see bus_consumer_mark_failed() */
+    bool handles_loss; /* the program has on_lost */
     bool is_worker;  /* from subscribe_shared() until it is closed */
     int zero_copy;
     enum state state;

@@ -7,6 +7,7 @@
 #include "api/request/handlers.h"
 #include "api/request/request.h"
 #include "api/request/request_job.h"
+#include "coordinator/group/absence.h"
 #include "coordinator/group/consumer.h"
 #include "coordinator/group/consumer_view.h"
 #include "coordinator/group/coordinator.h"
@@ -552,8 +553,14 @@ start_deletion(struct group_delete_state *all, struct group_delete_item *entry, 
     if (rc != 0)
         error = coordinator_error(rc);
     entry->result->error_code = coordinator_error_code(r, error);
-    if (!error)
-        all->left++;
+    if (error)
+        return;
+    all->left++;
+
+    /* The group stays in memory until the deletion is stored, and no late commit may follow it. */
+    struct group *group = coordinator_find(r, id);
+    if (group)
+        absences_end_all(group);
 }
 
 /** Returns true, with their results set, once the deletions of share groups have ended. */

@@ -58,6 +58,16 @@ run_pipeline(shmbus::Bus &bus, shmbus::Topic &results)
     }
 }
 
+// An exception that nothing catches ends the process without running the consumer's destructor.
+static int
+run_catching_pipeline(shmbus::Bus &bus, shmbus::Topic &results)
+try {
+    run_pipeline(bus, results);
+    return 0;
+} catch (const std::exception &) {
+    return 1;
+}
+
 static void
 run_worker(shmbus::Bus &bus, shmbus::Topic &results)
 {
@@ -90,6 +100,8 @@ main(int argc, char **argv)
         run_sender(results);
     else if (program == "pipeline")
         run_pipeline(bus, results);
+    else if (program == "catching_pipeline")
+        return run_catching_pipeline(bus, results);
     else if (program == "worker")
         run_worker(bus, results);
     else
