@@ -12,7 +12,7 @@ import harness
 import pytest
 
 sys.path.insert(0, str(harness.SOURCE / "tests/interop"))
-from wire_client import connection, txn  # noqa: E402
+from wire_client import batches, connection, txn  # noqa: E402
 from wire_client.fixture import expect_equal  # noqa: E402
 
 SETTINGS = {
@@ -24,6 +24,7 @@ SETTINGS = {
 GROUP, TRANSACTION = 0, 1
 PROBE_WAIT_S = 0.09  # on a slow machine, the wait may time out before the test checks it
 LOCAL = "127.0.0.1"
+NOT_LEADER = 6
 
 
 def connect(broker, software="wire", address=None, version=3):
@@ -54,6 +55,31 @@ def brokers():
     with cluster.Cluster(3, settings=SETTINGS) as shared:
         shared.node(1).busctl("topic", "create", "t", "-r", 3)
         yield shared
+
+
+@pytest.mark.parametrize("first, order", [(0, [1, 0, 1]), (7, [7, 8, 7, 8])])
+def test_unknown_producer(first, order):
+    """A leader stores the batches of a librdkafka producer that it does not know in their order,
+    if they begin at {first} and arrive as {order}."""
+    with cluster.Cluster(2, settings=SETTINGS) as two:
+        two.node(1).busctl("topic", "create", "t", "-r", 2)
+        two.node(1).busctl("produce", "t", stdin="earlier\n")
+        with connect(two.leader("t"), "librdkafka") as client:
+            new_id = txn.call(client, "InitProducerId", 1, TransactionalId=None)
+            producer = {"ProducerId": new_id["ProducerId"], "ProducerEpoch": 0}
+
+            def produce(sequence):
+                record = int(time.time() * 1000), None, b"%d" % sequence, []
+                batch = batches.build([record], BaseSequence=sequence, **producer)
+                data = [{"Name": "t", "PartitionData": [{"Index": 0, "Records": batch}]}]
+                response = client.call("Produce", 7, Acks=-1, TimeoutMs=60000, TopicData=data)
+                return response["Responses"][0]["PartitionResponses"][0]["ErrorCode"]
+
+            errors = [produce(sequence) for sequence in order]
+
+        assert errors == [NOT_LEADER] * (len(order) - 2) + [0, 0]
+        stored = two.leader("t").busctl("consume", "-e", "t").stdout.split()
+        assert stored == ["earlier", str(first), str(first + 1)]
 
 
 @pytest.mark.step
