@@ -218,6 +218,16 @@ class LoanTest(BusTest):
         self.assertEqual((message.key(), message.headers()), (b"k", [("h", b"v")]))
         self.assertEqual(message.value(), b"a" * 10000)
 
+    def test_loans_without_a_key_are_spread(self):
+        for direct in "auto", "never":
+            producer, topic = self.producer({"direct": direct}), self.create_topic(3)
+            partitions = []
+            for _ in range(6):
+                with producer.loan(topic, 10000) as loan:
+                    pass
+                partitions.append(loan.delivery.partition)
+            self.assertEqual(sorted(partitions), [0, 0, 1, 1, 2, 2])
+
     def test_the_thread_of_a_loan_does_not_block_faults(self):
         producer, tasks = self.producer(), pathlib.Path("/proc/self/task")
         before = set(tasks.iterdir())
