@@ -159,7 +159,7 @@ def test_lines_that_end_with_cr():
     """With -k, a file whose lines end with CR alone is rejected, and the hint works."""
     create("cr")
     path = bus.directory / "cr"
-    for data in b"a,1\r", b"a,1\rb,2\r\n", b"z,0\na,1\rb,2", b"a,1\rb,2\r":
+    for data in b"a,1\rb,2\r\n", b"z,0\na,1\rb,2", b"a,1\rb,2\r":
         path.write_bytes(data)
         done = bus.busctl("produce", "-k", ",", "cr", path, check=False)
         expect_failure(done, 1, "carriage return", r"-D '\r'")
@@ -167,6 +167,17 @@ def test_lines_that_end_with_cr():
     bus.busctl("produce", "-k", ",", "-D", r"\r", "cr", path)
     assert [(row["key"], row["value"]) for row in contents("cr")][-2:] == [("a", "1"), ("b", "2")]
     assert not any("\r" in value for value in values("cr"))
+
+
+@pytest.mark.parametrize("value", ["1\r", "1\r2"])
+def test_value_with_cr(value):
+    """With -k, the only record keeps a CR that no second key follows: {value}."""
+    topic = f"cr.{len(value)}"
+    create(topic)
+    path = bus.directory / topic
+    path.write_bytes(f"a,{value}".encode())
+    bus.busctl("produce", "-k", ",", topic, path)
+    assert [(row["key"], row["value"]) for row in contents(topic)] == [("a", value)]
 
 
 def test_other_encodings():

@@ -144,14 +144,14 @@ has_binary_key(
 }
 
 /**
- * Returns true if what seems to be a line is a file whose lines end with CR alone. Such a file has
- * no newline, or only one that a shell has added. In other lines, a CR may be part of a value.
+ * Returns true if what seems to be a line is a file whose lines end with CR alone: a second key
+ * follows the CR, and the file has no newline, or only one that a shell has added. Any other CR is
+ * part of a value.
  */
 static bool
 has_cr_line_ends(
     const struct produce *produce, const struct run *run, const char *line, size_t size)
 {
-    bool is_whole_input = run->number == 1 && run->input.is_exhausted;
     const char *cr = memchr(line, '\r', size);
     if (!cr || !produce->key_delimiter || produce->has_separator)
         return false;
@@ -159,7 +159,7 @@ has_cr_line_ends(
     size_t remaining = size - (size_t)(cr - line);
     bool has_second_key =
         memmem(cr, remaining, produce->key_delimiter, produce->key_delimiter_size) != nullptr;
-    return is_whole_input || (has_second_key && (run->number == 1 || run->input.is_exhausted));
+    return has_second_key && (run->number == 1 || run->input.is_exhausted);
 }
 
 /**
