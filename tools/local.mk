@@ -230,6 +230,8 @@ libbusctl_a_SOURCES += \
 	tools/busctl/apply/files.h \
 	tools/busctl/apply/parser.c \
 	tools/busctl/apply/parser.h \
+	tools/busctl/apply/predict.c \
+	tools/busctl/apply/predict.h \
 	tools/busctl/apply/private_replies.c \
 	tools/busctl/apply/private_replies.h \
 	tools/busctl/apply/reserve.c \

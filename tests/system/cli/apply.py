@@ -278,6 +278,37 @@ def test_queue_on_another_topic(bus):
     assert [each["queue"] for each in bus.json("queue", "list")] == ["mail"]
 
 
+def test_queue_on_a_memory_topic(bus):
+    """A queue can read a topic that is defined in memory, whether that exists already or not."""
+    bus.start()
+    frames = "[topic frames]\nmemory.bytes = 1m\n"
+    first = changes(bus, f"{frames}[queue model]\ntopic = frames")
+    assert first == ["topic frames: created", "queue model: created"]
+    assert changes(bus, f"{frames}[queue second]\ntopic = frames") == ["queue second: created"]
+
+
+DRY_RUNS = {  # an earlier command, the definitions, and the exit status
+    "a compacted topic": ("", "[topic t]\ncleanup.policy = Compact\n[queue q]\ntopic = t", 1),
+    "a compacting broker": ("config set log.cleanup.policy=compact", "[queue q]", 1),
+    "undeclared memory": ("topic create q --memory 1m", "[queue q]", 1),
+    "declared memory": ("topic create q --memory 1m", "[queue q]\nmemory.bytes = 1m", 0),
+    "a plain topic q.dead": ("topic create q.dead", "[queue q]", 1),
+    "colliding names": ("", "[topic a.b]\n[service a_b]", 1),
+    "a group's similar name": ("", "[topic a.b]\n[group a_b]\nmembers = user:1", 0),
+}
+
+
+@pytest.mark.parametrize("case", DRY_RUNS)
+def test_dry_run_predicts(bus, case):
+    """A dry run ends like `apply` with {case}."""
+    command, text, status = DRY_RUNS[case]
+    bus.start()
+    if command:
+        bus.busctl(*command.split())
+    dry, done = apply(bus, text, "--dry-run"), apply(bus, text)
+    assert dry.returncode == done.returncode == status, (dry, done)
+
+
 def test_members(bus):
     """The members of a group replace the ACLs that allow something on exactly its name."""
     bus.start()

@@ -76,6 +76,9 @@ void definition_fini(struct definition *definition);
 /** Returns the topic that a section of a queue names, if that has another name, or else NULL. */
 const char *section_foreign_topic(const struct section *section);
 
+/** Returns true if the section defines a topic of its own name. */
+bool section_has_topic(const struct section *section);
+
 /** Returns true if two sections would manage the same topic, or the users of the same group. */
 bool sections_conflict(const struct section *a, const struct section *b);
 
