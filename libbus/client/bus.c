@@ -215,7 +215,7 @@ bus_open(const struct bus_config *config, struct bus **bus)
 
     pthread_mutex_init(&created->attachment_refs_lock, NULL);
     pthread_mutex_init(&created->broker_page_lock, NULL);
-    positions_init(&created->positions, created->conn);
+    positions_init(&created->positions, created);
     client_log_init(created);
     *bus = created;
     return 0;

@@ -10,10 +10,32 @@
 
 enum { NAMES_BYTES_MAX = 64 << 20 };
 
+/* The coordinator would reject longer patterns too, but a heartbeat may not even hold them. */
+static int
+check_patterns(const char *const *entries, size_t count)
+{
+    /* subscribed_topics_put() wraps each pattern, and joins them with a |. */
+    size_t bytes = 0;
+    for (size_t i = 0; i < count; i++)
+        if (topic_is_pattern(entries[i]))
+            bytes += (bytes > 0) + strlen("(?:).*") + strlen(entries[i]);
+
+    if (bytes <= TOPIC_PATTERN_BYTES_IN_BUSD)
+        return 0;
+    return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
+        "the topic patterns of a group's member take %zu bytes, and may take %zu: subscribe to the "
+        "topics by their names",
+        bytes, TOPIC_PATTERN_BYTES_IN_BUSD);
+}
+
 int
 subscribed_topics_init(
     struct subscribed_topics *subscribed, const char *const *entries, size_t count)
 {
+    int rc = check_patterns(entries, count);
+    if (rc < 0)
+        return rc;
+
     *subscribed = (struct subscribed_topics){.entry_count = count};
     arena_init(&subscribed->arena, NAMES_BYTES_MAX);
     const char **copies = arena_array(&subscribed->arena, count, sizeof *copies);

@@ -17,7 +17,10 @@ struct subscribed_topics {
     size_t entry_count;
 };
 
-/** Copies the entries. Returns 0 or NO_MEMORY; after a failure, there is nothing to free. */
+/**
+ * Copies the entries. Returns 0, NO_MEMORY, or INVALID_REGULAR_EXPRESSION if the patterns are too
+ * long; after a failure, there is nothing to free.
+ */
 int subscribed_topics_init(
     struct subscribed_topics *subscribed, const char *const *entries, size_t count);
 

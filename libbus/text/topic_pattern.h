@@ -7,10 +7,13 @@
 #include <stdbool.h>
 #include <stddef.h>
 
+/** The most that busd matches for a member of a group, or for the subscribers of a connection. */
+constexpr size_t TOPIC_PATTERN_BYTES_IN_BUSD = 4096;
+
 /** A compiled pattern. Its fields are private. */
 struct topic_pattern {
     struct pattern_step *steps;
-    size_t count, capacity;
+    size_t count, capacity, max_count;
     struct pattern_search *search; /* the working memory of a match */
 };
 
@@ -29,6 +32,14 @@ topic_is_pattern(const char *text)
 
 /** Returns true if the pattern matches the start of `name`. Thread: one at a time. */
 bool topic_pattern_matches(const struct topic_pattern *pattern, const char *name);
+
+/**
+ * Matches an untrusted pattern, and keeps no memory. Its steps, of which a character or a copy that
+ * a count makes has at most two, bound the work, and are taken from `*steps_left`. Returns 1 for a
+ * match, 0, or INVALID_ARGUMENT if the pattern is invalid, or the steps or the memory do not
+ * suffice. Thread: any.
+ */
+[[nodiscard]] int topic_pattern_match_once(const char *text, const char *name, size_t *steps_left);
 
 /** Frees the memory of a compiled pattern. */
 void topic_pattern_fini(struct topic_pattern *pattern);

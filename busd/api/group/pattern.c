@@ -6,6 +6,7 @@
 #include "api/group/pattern.h"
 
 #include "base/err.h"
+#include "text/topic_pattern.h"
 
 #include <stdlib.h>
 #include <string.h>
@@ -14,7 +15,6 @@
 #include <pcre2.h>
 
 enum {
-    TEXT_BYTES_MAX = 4096,
     STATES_MAX = 512,   /* at one position of a name; the time grows with the square */
     INTS_PER_STATE = 6, /* in the workspace */
     REASON_BYTES = 128,
@@ -36,9 +36,10 @@ compile(const char *text, pcre2_code **code)
     size_t bytes = strlen(text), at;
     int error;
 
-    if (bytes > TEXT_BYTES_MAX)
+    if (bytes > TOPIC_PATTERN_BYTES_IN_BUSD)
         return err_set(BUS_ERR_INVALID_REGULAR_EXPRESSION,
-            "a topic pattern of %zu bytes exceeds the limit of %d bytes", bytes, TEXT_BYTES_MAX);
+            "a topic pattern of %zu bytes exceeds the limit of %zu bytes", bytes,
+            TOPIC_PATTERN_BYTES_IN_BUSD);
     if ((*code = pcre2_compile((PCRE2_SPTR)text, bytes, options, &error, &at, NULL)))
         return 0;
 

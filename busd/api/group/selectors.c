@@ -3,39 +3,33 @@
  */
 #include "api/group/selectors.h"
 
-#include "api/group/pattern.h"
 #include "base/math.h"
 #include "metadata/image.h"
 #include "protocol/messages.h"
 #include "text/topic_pattern.h"
 
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
 /* The client is not trusted, so these bound the memory of a session, and the work for a match. */
 enum {
     SELECTORS_MAX = 1024,
-    PATTERNS_MAX = 8,
-    TEXT_BYTES_MAX = 255,
     TOTAL_BYTES_MAX = 32 << 10,
+    STEPS_MAX = 4 * TOPIC_PATTERN_BYTES_IN_BUSD, /* leaves room for counted repetitions */
 };
 
 struct selector {
     int64_t subscriber_id;
     int64_t listed_index;    /* as in ReportPositions */
     char *text;              /* owned */
-    struct pattern *pattern; /* owned; NULL until a match needs it */
     bool needs_all;
 };
 
 void
 selectors_clear(struct selectors *selectors)
 {
-    for (size_t i = 0; i < selectors->count; i++) {
+    for (size_t i = 0; i < selectors->count; i++)
         free(selectors->items[i].text);
-        pattern_free(&selectors->items[i].pattern);
-    }
     free(selectors->items);
     *selectors = (struct selectors){0};
 }
@@ -56,9 +50,9 @@ static bool
 keep_selector(struct selectors *selectors, const struct report_positions_request_selector *reported)
 {
     size_t bytes = strlen(reported->text);
-    bool is_pattern = topic_is_pattern(reported->text);
-    if (bytes > TEXT_BYTES_MAX || selectors->total_bytes + bytes > TOTAL_BYTES_MAX ||
-        (is_pattern && selectors->pattern_count == PATTERNS_MAX))
+    size_t pattern_bytes = topic_is_pattern(reported->text) ? bytes : 0;
+    if (selectors->total_bytes + bytes > TOTAL_BYTES_MAX ||
+        selectors->pattern_bytes + pattern_bytes > TOPIC_PATTERN_BYTES_IN_BUSD)
         return false;
 
     char *text = strdup(reported->text);
@@ -68,7 +62,7 @@ keep_selector(struct selectors *selectors, const struct report_positions_request
                                    .listed_index = reported->listed_index,
                                    .text = text,
                                    .needs_all = reported->needs_all});
-    selectors->pattern_count += is_pattern;
+    selectors->pattern_bytes += pattern_bytes;
     selectors->total_bytes += bytes;
     return true;
 }
@@ -102,25 +96,6 @@ selectors_add(struct selectors *selectors, const struct report_positions_request
     }
 }
 
-/* Returns 1 if the selector matches the topic, 0 if not, or an error if that is unknown. */
-static int
-match_selector(struct selector *selector, const char *topic)
-{
-    if (!topic_is_pattern(selector->text))
-        return strcmp(selector->text, topic) == 0;
-
-    /* As in libbus, each alternative must match at the start of the name, and need not reach its
-     * end. pattern_match() requires the whole name. */
-    if (!selector->pattern) {
-        char text[TEXT_BYTES_MAX + sizeof "(?:).*"];
-        snprintf(text, sizeof text, "(?:%s).*", selector->text);
-        int rc = pattern_new(text, &selector->pattern);
-        if (rc < 0)
-            return rc;
-    }
-    return pattern_match(selector->pattern, topic);
-}
-
 struct subscriber_count
 selectors_count_subscribers(
     struct selectors *selectors, const struct topic_image *topic, bool needs_all)
@@ -129,13 +104,16 @@ selectors_count_subscribers(
         needs_all ? selectors->omitted_needing_all : selectors->omitted;
     struct subscriber_count count = {0};
     const struct selector *counted = nullptr;
+    size_t steps_left = STEPS_MAX;
     for (size_t i = 0; i < selectors->count; i++) {
         struct selector *selector = &selectors->items[i];
         if ((counted && counted->subscriber_id == selector->subscriber_id) ||
             (needs_all && !selector->needs_all))
             continue;
 
-        int rc = match_selector(selector, topic->name);
+        int rc = topic_is_pattern(selector->text)
+                     ? topic_pattern_match_once(selector->text, topic->name, &steps_left)
+                     : strcmp(selector->text, topic->name) == 0;
         if (rc < 0) {
             add_omitted(&unknown, selector->listed_index);
         } else if (rc > 0) {

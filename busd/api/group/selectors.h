@@ -28,7 +28,7 @@ struct omitted_selectors {
 struct selectors {
     struct selector *items; /* owned; ordered by subscriber */
     size_t count;
-    size_t pattern_count, total_bytes;
+    size_t pattern_bytes, total_bytes;
     struct omitted_selectors omitted, omitted_needing_all;
 };
 

@@ -92,7 +92,23 @@ def test_one_syntax(bus):
     for pattern in [*invalid.split(), *malformed.split()]:
         for command in (f"subscribe {pattern}", f"assign {pattern} 0 0"):
             one.expect_error(command, "INVALID_ARGUMENT", "invalid topic pattern")
+    for pattern, name in ("^(?!x)", "lookaround"), ("^(?i)s", "flags"), ("^s.*?", "lazy"):
+        one.expect_error(f"subscribe {pattern}", "INVALID_ARGUMENT", name)
     one.end()
+
+
+def test_pattern_limit_of_a_group(bus):
+    """A member's pattern works up to the limit, and is rejected at once beyond it."""
+    create_topic(bus, "limit", records=1)
+
+    def consume(size):
+        pattern = "^limit|".ljust(size, "x")
+        return bus.busctl("consume", "-G", f"limit{size}", "-e", pattern, check=False)
+
+    done = consume(4090)
+    assert (done.returncode, done.stdout.count("\n")) == (0, 1), done
+    for size in 4091, 40000:
+        harness.expect_failure(consume(size), 1, "may take 4096")
 
 
 OVERSIZED_PATTERNS = (

@@ -50,6 +50,17 @@ def test_subscribers_that_start_first(bus):
     expect_readers(publisher, 3)
 
 
+def test_many_patterns(bus):
+    """A subscriber counts for each of its patterns before it has polled, also for a long one."""
+    bus.start()
+    publisher, reader = Program(bus), Program(bus)
+    listing = "^(" + "|".join(f"machine{n}" for n in range(100)) + ")$"
+    reader(f"s = Subscriber(*(f'^room{{n}}[.]' for n in range(100)), {listing!r})")
+    for topic in "room0.light", "room50.light", "room99.light", "machine99":
+        publisher(f"p = Publisher('{topic}', storage='256k')")
+        expect_readers(publisher, 1)
+
+
 @pytest.mark.root
 def test_other_users(bus):
     """A publisher sees the readers of other users, but no pattern of a user who may not read."""
@@ -109,9 +120,11 @@ def test_invalid_reports(bus):
 
     with wire.Client(bus.socket) as client:
         report(client, ["", "^(", "^[", "^(a*)*(a*)*b", "^" + "a?" * 200, "^a"])
+        expect_readers(publisher, 2)
+        report(client, ["^a", "^(a{500}){500}", "^a"])
         expect_readers(publisher, 1)
-        report(client, ["^a"] * 100)
-        expect_readers(publisher, 8)
+        report(client, ["^aaaaaaa"] * 1000)
+        expect_readers(publisher, 4096 // 8)
         report(client, ["a" * 60] * 5000)
         expect_readers(publisher, 32768 // 60)
 

@@ -98,8 +98,9 @@ def test_member_that_is_stopped(bus):
 
 
 EXCESSIVE = {
-    "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(30)))",
-    "a ninth pattern": "s = Subscriber(*(f'^m{n}' for n in range(8))); s.subscribe('^ne')",
+    "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(400)))",
+    "a huge pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(4000)))",
+    "too many patterns": "s = Subscriber(*(f'^m{n:0509}' for n in range(8))); s.subscribe('^(ne|xyz)')",
     "a 1025th name": "s = Subscriber(*(f'm{n}' for n in range(1024))); s.subscribe('news')",
 }
 
