@@ -124,6 +124,23 @@ def test_one_message_of_root(bus, direct):
     assert Program(bus, PANEL).read("after") == ["before", "test", "after"]
 
 
+@pytest.mark.parametrize("direct", ["auto", "require"])
+def test_several_messages_of_root(bus, direct):
+    """A writer with direct={direct} loses no send to root's messages, and is direct again."""
+    define(bus, topic())
+    settings = {"direct": direct, "metadata.max.age.ms": 3600000}
+    sensor, root = Program(bus, SENSOR, settings=settings), Program(bus, 0)
+    for _ in range(3):
+        sensor.send("sensor")
+        root.send("test")
+
+    def is_direct():
+        sensor.send("sensor")
+        return sensor.path() == "direct"
+
+    harness.until(is_direct, "the direct path")
+
+
 def test_users_take_turns(bus):
     """Two users who take turns do not cause a generation for each record."""
     define(bus, topic())
