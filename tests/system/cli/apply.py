@@ -293,7 +293,7 @@ DRY_RUNS = {  # an earlier command, the definitions, and the exit status
     "undeclared memory": ("topic create q --memory 1m", "[queue q]", 1),
     "declared memory": ("topic create q --memory 1m", "[queue q]\nmemory.bytes = 1m", 0),
     "a plain topic q.dead": ("topic create q.dead", "[queue q]", 1),
-    "colliding names": ("", "[topic a.b]\n[service a_b]", 1),
+    "colliding names": ("", "[topic a.b]\n[topic a_b]", 1),
     "a group's similar name": ("", "[topic a.b]\n[group a_b]\nmembers = user:1", 0),
 }
 
