@@ -123,7 +123,7 @@ share_describe_log(const struct share_deps *deps, const struct share_key *key, i
         struct log_slice slice;
         int rc = share_read(deps, key, log->log, &options, 1, &slice);
         log_slice_release(&slice);
-        response->timestamp = last.max_timestamp;
+        response->timestamp = batch_first_timestamp(&last);
         options.offset = batch_next_offset(&last);
         if (rc < 0 || last.count > 0)
             return;
