@@ -121,7 +121,7 @@ set_offsets(struct txn_input *input, const struct bus_consumer *consumer,
             (struct txn_offset_commit_request_topic_partition){.partition_index = reader->partition,
                 .committed_offset = sorted[i].offset,
                 .committed_leader_epoch = reader_leader_epoch(reader, sorted[i].offset),
-                .committed_metadata = "",
+                .committed_metadata = commit_metadata(consumer),
                 .topic_id = reader->topic_id};
 
         if (!topic || strcmp(topic->name, reader->topic) != 0) {

@@ -18,6 +18,7 @@
 #include "partition/loss_marks.h"
 #include "partition/topic_stats.h"
 #include "runtime/clock_source.h"
+#include "text/latest_commit.h"
 #include "text/link_status.h"
 
 #include <inttypes.h>
@@ -66,7 +67,7 @@ check_position(
 {
     const struct group_check *check = context;
     const struct topic_image *topic = image_find_topic(check->cache->image, name);
-    if (!topic || position->offset < 0)
+    if (!topic || position->offset < 0 || strcmp(position->metadata, LATEST_COMMIT_METADATA) == 0)
         return 0;
 
     /* A link reports its own losses, and its bookmarks are not the positions of a reader. */
@@ -164,10 +165,10 @@ unread_records_check_stored(
 
 void
 unread_records_check_fetch(const struct api_deps *deps, const char *group, const char *topic,
-    int32_t partition, int64_t offset)
+    int32_t partition, const struct offsets_position *position)
 {
     struct group_check check = {.cache = deps->cache, .group = group};
-    check_position(&check, topic, partition, &(struct offsets_position){.offset = offset});
+    check_position(&check, topic, partition, position);
 }
 
 void

@@ -15,6 +15,7 @@
 
 struct api_deps;
 struct group_metadata_value;
+struct offsets_position;
 struct topic_image;
 
 /** Returns true if this broker is the one that reports a group's losses in a partition. */
@@ -30,7 +31,7 @@ void unread_records_check_group(const struct api_deps *deps, const char *group);
 
 /** Logs and records a new loss in a partition on disk whose committed offset a client fetches. */
 void unread_records_check_fetch(const struct api_deps *deps, const char *group, const char *topic,
-    int32_t partition, int64_t offset);
+    int32_t partition, const struct offsets_position *position);
 
 /** Records, without logging, each offset that retention has passed in a group of any coordinator.
  */

@@ -87,6 +87,36 @@ def test_memory_topic_passes_stopped_group():
     stopped_group("--memory", "4m")
 
 
+@pytest.mark.parametrize("options", [SMALL, ("--memory", "4m")], ids=["disk", "memory"])
+def test_stopped_group_that_wants_the_latest(options):
+    """What a group with consume.mode=latest has missed while it was stopped is no loss."""
+    with harness.Bus(settings={**SETTINGS, "offset.metadata.max.bytes": 0}) as bus:
+        bus.start()
+        start_group(bus, "t", *options)
+        latest = "consume", "--group", "latest", "-X", "consume.mode=latest", "-c", 1, "t"
+        bus.busctl(*latest)
+        assert bus.json("group", "describe", "latest")[0]["partitions"][0]["committed"] == 3
+
+        overflow(bus, "t")
+        bus.expect_restart()
+        bus.busctl(*latest)
+        overflow(bus, "t")
+        assert bus.problem(DELETED).endswith(": t.reader in t-0")
+
+
+def test_age_of_a_batch(bus):
+    """The age of a group and of a queue is that of the first record in a batch that spans hours."""
+    bus.start()
+    bus.busctl("queue", "create", "t")
+    bus.busctl("group", "reset", "g", "t", "--to", "beginning", "--execute")
+    times = [int(time.time() - hours * 3600) * 1000 for hours in (3, 0)]
+    bus.busctl("produce", "-J", "t", stdin="".join(f'{{"timestamp": {t}}}\n' for t in times))
+
+    for group in "g", "t":
+        (row,) = bus.json("group", "describe", group)[0]["partitions"]
+        assert row["oldest_ms"] // 3600000 == 3, row
+
+
 def issue_certificate(directory, start_day, end_day):
     """Only `openssl ca` can set both dates in all versions of OpenSSL."""
 
