@@ -110,7 +110,9 @@ def test_age_of_a_batch(bus):
     bus.busctl("queue", "create", "t")
     bus.busctl("group", "reset", "g", "t", "--to", "beginning", "--execute")
     times = [int(time.time() - hours * 3600) * 1000 for hours in (3, 0)]
-    bus.busctl("produce", "-J", "t", stdin="".join(f'{{"timestamp": {t}}}\n' for t in times))
+    bus.busctl(
+        "produce", "-J", "t", stdin="".join(f'{{"value": "x", "timestamp": {t}}}\n' for t in times)
+    )
 
     for group in "g", "t":
         (row,) = bus.json("group", "describe", group)[0]["partitions"]
