@@ -30,6 +30,7 @@ topic_free(struct bus_topic *topic)
         struct partition_writer *writer = topic_writer(topic, i);
         writer_free(&writer);
     }
+    free(topic->turns);
     free(topic->writers);
     free(topic->name);
     free(topic);

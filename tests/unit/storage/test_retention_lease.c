@@ -27,7 +27,8 @@ open_log(void)
 static int
 set_lease(const char *user, int64_t id, int64_t offset)
 {
-    const struct retention_lease lease = {id, offset, now_ms + RETAIN_LEASE_MS};
+    const struct retention_lease lease = {
+        .id = id, .offset = offset, .end_ms = now_ms + RETAIN_LEASE_MS};
     return log_set_retention_lease(f.log, &lease, user, now_ms);
 }
 
@@ -157,11 +158,58 @@ test_count(void)
     fixture_fini(&f);
 }
 
+static void
+wait_for_space(const char *user, int64_t id, int64_t ms)
+{
+    const struct retention_lease lease = {
+        .id = id, .end_ms = now_ms + RETAIN_LEASE_MS, .waiting_since_ms = now_ms - ms};
+    log_charge_leases(f.log, LEASE_LIMIT_NONE, now_ms);
+    CU_ASSERT_EQUAL(log_set_retention_lease(f.log, &lease, user, now_ms), 0);
+}
+
+static void
+test_longest_wait(void)
+{
+    start_blocking(LEASE_LIMIT_NONE);
+    wait_for_space("kiosk", 2, 700);
+    wait_for_space("web", 3, 300);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 1, now_ms), 700);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 2, now_ms), 300);
+
+    /* A wait ends with a renewal that reports none, or with its lease. */
+    CU_ASSERT_EQUAL(set_lease("kiosk", 2, 0), 0);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 1, now_ms), 300);
+    now_ms += RETAIN_LEASE_MS;
+    log_charge_leases(f.log, LEASE_LIMIT_NONE, now_ms);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 1, now_ms), 0);
+    fixture_fini(&f);
+}
+
+static void
+test_unused_turn(void)
+{
+    start_blocking(LEASE_LIMIT_NONE);
+    wait_for_space("kiosk", 1, 700);
+    log_advance_leases(f.log, fixture_bounds(&f).end_offset);
+    fixture_maintain(&f);
+
+    now_ms += LEASE_TURN_MS - 1;
+    wait_for_space("kiosk", 1, 700);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 2, now_ms), 700);
+
+    now_ms++;
+    wait_for_space("kiosk", 1, 700);
+    CU_ASSERT_EQUAL(log_get_longest_wait_ms(f.log, 2, now_ms), 0);
+    fixture_fini(&f);
+}
+
 static const struct unit_case cases[] = {
     {"the leases of a user that keeps a log full are ignored for a while", test_suspension},
     {"slow progress suffices only if no other user waits", test_slow_progress},
     {"a lease never ends while slow readers may be the cause", test_slow_readers},
     {"one user cannot take the leases of another", test_count},
+    {"a requester learns the longest wait of the others for space", test_longest_wait},
+    {"a requester that leaves the free space unused loses its turn", test_unused_turn},
     {NULL, NULL},
 };
 
