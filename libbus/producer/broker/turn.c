@@ -26,6 +26,18 @@ struct turn {
     size_t bytes;             /* appended since the wait began; under the writer lock */
 };
 
+static int64_t
+load(const _Atomic int64_t *time_ms)
+{
+    return atomic_load_explicit(time_ms, memory_order_seq_cst);
+}
+
+static void
+store(_Atomic int64_t *time_ms, int64_t value)
+{
+    atomic_store_explicit(time_ms, value, memory_order_seq_cst);
+}
+
 int
 turn_enable(struct bus_topic *topic, int32_t count)
 {
@@ -50,7 +62,8 @@ bool
 turn_must_yield(const struct partition_writer *writer)
 {
     const struct turn *turn = find_turn(writer->topic, writer->partition);
-    return turn && is_past_limit(turn->since_ms, turn->limit_ms) && clock_mono_ms() < turn->end_ms;
+    return turn && is_past_limit(load(&turn->since_ms), load(&turn->limit_ms)) &&
+           clock_mono_ms() < load(&turn->end_ms);
 }
 
 void
@@ -59,8 +72,8 @@ turn_begin_wait(struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
 
     struct turn *turn = find_turn(writer->topic, writer->partition);
-    if (turn && turn->since_ms == 0) {
-        turn->since_ms = clock_mono_ms();
+    if (turn && load(&turn->since_ms) == 0) {
+        store(&turn->since_ms, clock_mono_ms());
         turn->bytes = 0;
     }
 }
@@ -83,15 +96,15 @@ turn_end_wait(struct partition_writer *writer)
     MUST_HOLD_BIASED(&writer->lock);
 
     struct turn *turn = find_turn(writer->topic, writer->partition);
-    if (turn && turn->since_ms != 0)
-        turn->since_ms = 0;
+    if (turn && load(&turn->since_ms) != 0)
+        store(&turn->since_ms, 0);
 }
 
 int64_t
 turn_await(struct partition_writer *writer)
 {
     struct turn *turn = find_turn(writer->topic, writer->partition);
-    if (turn && atomic_exchange(&turn->is_due, false))
+    if (turn && atomic_exchange_explicit(&turn->is_due, false, memory_order_seq_cst))
         for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
             batch->retry_ns = 0;
     if (!turn_must_yield(writer))
@@ -99,14 +112,14 @@ turn_await(struct partition_writer *writer)
 
     /* turn_update() wakes only a writer that waits, and may have run just now. So check again. */
     turn_begin_wait(writer);
-    return turn_must_yield(writer) ? turn->end_ms * NS_PER_MS : 0;
+    return turn_must_yield(writer) ? load(&turn->end_ms) * NS_PER_MS : 0;
 }
 
 int64_t
 turn_get_wait_ms(const struct bus_topic *topic, int32_t partition)
 {
     const struct turn *turn = find_turn(topic, partition);
-    int64_t since_ms = turn ? turn->since_ms : 0;
+    int64_t since_ms = turn ? load(&turn->since_ms) : 0;
     int64_t wait_ms = since_ms != 0 ? clock_mono_ms() - since_ms : 0;
     return wait_ms > TURN_SLACK_MS ? wait_ms : 0;
 }
@@ -119,16 +132,17 @@ turn_update(struct bus_topic *topic, int32_t partition, int64_t other_ms, bool h
 
     int64_t now_ms = clock_mono_ms();
     int64_t limit_ms = other_ms > 0 ? now_ms - other_ms + TURN_SLACK_MS : 0;
-    turn->end_ms = now_ms + RETAIN_LEASE_MS;
-    int64_t old_limit_ms = atomic_exchange(&turn->limit_ms, limit_ms);
-    int64_t since_ms = turn->since_ms;
+    store(&turn->end_ms, now_ms + RETAIN_LEASE_MS);
+    int64_t old_limit_ms =
+        atomic_exchange_explicit(&turn->limit_ms, limit_ms, memory_order_seq_cst);
+    int64_t since_ms = load(&turn->since_ms);
     if (since_ms == 0 || is_past_limit(since_ms, limit_ms))
         return;
 
     /* The other callers yield to a long wait, so free space would be unused during its backoff. */
     bool holds_up_others = has_freed && now_ms - since_ms > TURN_SLACK_MS;
     if (holds_up_others || is_past_limit(since_ms, old_limit_ms)) {
-        turn->is_due = true;
+        atomic_store_explicit(&turn->is_due, true, memory_order_seq_cst);
         sender_wake(topic_writer(topic, partition), 0);
     }
 }
