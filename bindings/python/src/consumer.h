@@ -25,7 +25,7 @@ struct consumer {
     bool is_closing;
     bool is_stopped; /* unlike the flag of libbus, this outlasts the handle */
     bool has_failed; /* see bus_consumer_mark_failed() */
-    bool handles_loss; /* the program has on_lost */
+    bool handles_loss; /* the program has on_lost or on_revoke */
     bool is_worker;  /* from subscribe_shared() until it is closed */
     int zero_copy;
     enum state state;

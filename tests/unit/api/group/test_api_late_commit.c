@@ -242,6 +242,9 @@ test_live_reset(void)
     CU_ASSERT_EQUAL(stored(), 3);
     CU_ASSERT_EQUAL(commit(&outsider, 0, 4), 0);
 
+    /* With the new protocol, librdkafka sends an id of its own even if it has never joined. */
+    CU_ASSERT_EQUAL(commit(&(struct committer){OTHER, "unused", .epoch = -1}, 0, 5), 0);
+
     /* Once it has joined and left again, it may commit without membership, as in Kafka. */
     join(&slow);
     CU_ASSERT_EQUAL(heartbeat(&slow, -1, 0), -1);
