@@ -28,14 +28,16 @@ with shmbus.Server(NAME) as server:
     print("serving", flush=True)
     server.run(handle, concurrency=1)
 """
-# The second request is so small that it always fits into the active segment.
+# The second request fits into the active segment, and must still wait. The tiny one need not.
 CALL_TWICE = """
 with shmbus.Requester(NAME, {config}) as service, open({start!r}) as start:
     first = service.submit("first {gate}", timeout=TIMEOUT)
     fcntl.flock(start, fcntl.LOCK_SH)
-    second = service.submit("second {gate}", timeout=TIMEOUT)
-    print("submitted", flush=True)
-    first.result(), second.result()
+    second = service.submit("second {gate}".ljust(100000), timeout=TIMEOUT)
+    with shmbus.Requester(NAME, {config}) as other:
+        tiny = other.submit("tiny {gate}", timeout=TIMEOUT)
+        print("submitted", flush=True)
+        first.result(), second.result(), tiny.result()
 """
 CALL_IN_BURST = """
 with shmbus.Requester(NAME, {config}) as service:
@@ -77,16 +79,18 @@ def check_turns(service, users, config, leader, host):
         end_offset, _ = query_leader(client, service)
         start.close()
         small.wait_for_line("submitted")
+        harness.until(lambda: query_leader(client, service)[0] > end_offset, "the tiny request")
         await_wait(query_leader(client, service)[1] + 2 * SLACK_MS)
 
     for caller in small, large:
         assert caller.wait() == 0, caller.tail()
 
-    # The request that has waited longest gets `end_offset`. The remainder of its burst does not
+    # The request that has waited longest follows the tiny one. The remainder of its burst does not
     # keep the other caller waiting.
     order = server.lines()[1:]
     assert [name for name in order if name.isdigit()] == [str(i) for i in range(BURST)]
-    assert end_offset < order.index("second") < order.index(str(BURST - 1)), order
+    assert order[end_offset] == "tiny", order
+    assert end_offset + 1 < order.index("second") < order.index(str(BURST - 1)), order
 
 
 @pytest.fixture

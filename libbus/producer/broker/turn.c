@@ -13,6 +13,10 @@
 
 enum { TURN_BYTES = 512 * 1024 }; /* half of a default segment */
 
+/* A smaller batch usually fits into the rest of the active segment, which is of no use to a large
+ * one that waits. If it yielded, a call for the status would wait for the end of a long job. */
+enum { YIELD_BYTES_MIN = 64 * 1024 };
+
 /**
  * The state of one partition. All atomic accesses are sequentially consistent: turn_await()
  * stores `since_ms` and then loads `limit_ms`, and turn_update() does the reverse. So at least one
@@ -59,8 +63,11 @@ is_past_limit(int64_t since_ms, int64_t limit_ms)
 }
 
 bool
-turn_must_yield(const struct partition_writer *writer)
+turn_must_yield(const struct partition_writer *writer, size_t bytes)
 {
+    if (bytes < YIELD_BYTES_MIN)
+        return false;
+
     const struct turn *turn = find_turn(writer->topic, writer->partition);
     return turn && is_past_limit(load(&turn->since_ms), load(&turn->limit_ms)) &&
            clock_mono_ms() < load(&turn->end_ms);
@@ -101,18 +108,18 @@ turn_end_wait(struct partition_writer *writer)
 }
 
 int64_t
-turn_await(struct partition_writer *writer)
+turn_await(struct partition_writer *writer, size_t bytes)
 {
     struct turn *turn = find_turn(writer->topic, writer->partition);
     if (turn && atomic_exchange_explicit(&turn->is_due, false, memory_order_seq_cst))
         for (struct producer_batch *batch = writer->queue; batch; batch = batch->next)
             batch->retry_ns = 0;
-    if (!turn_must_yield(writer))
+    if (!turn_must_yield(writer, bytes))
         return 0;
 
     /* turn_update() wakes only a writer that waits, and may have run just now. So check again. */
     turn_begin_wait(writer);
-    return turn_must_yield(writer) ? load(&turn->end_ms) * NS_PER_MS : 0;
+    return turn_must_yield(writer, bytes) ? load(&turn->end_ms) * NS_PER_MS : 0;
 }
 
 int64_t

@@ -3,8 +3,8 @@
  *
  * A caller that has just had its reply would append at once, and take the space for which others
  * are waiting. So each renewal of a lease reports how long the writer has waited, and returns the
- * longest wait of any other caller. A writer holds back its batches while that other wait is more
- * than TURN_SLACK_MS longer than its own. See docs/design/libbus.md.
+ * longest wait of any other caller. A writer holds back its large batches while that other wait is
+ * more than TURN_SLACK_MS longer than its own. See docs/design/libbus.md.
  *
  * The functions do nothing for a topic without turn_enable(). Blocks: no.
  */
@@ -30,17 +30,17 @@ enum { TURN_SLACK_MS = 500 };
 /* ---- for the writer, with its lock held ------------------------------------------------------ */
 
 /**
- * Returns true if the space in the log belongs to a caller that has waited longer. Without a
- * renewal, that holds only for as long as a lease lasts.
+ * Returns true if a batch of `bytes` must leave the space to a caller that has waited longer.
+ * Without a renewal, that holds only for as long as a lease lasts.
  */
-bool turn_must_yield(const struct partition_writer *writer);
+bool turn_must_yield(const struct partition_writer *writer, size_t bytes);
 
 /**
- * Returns 0 if the sender may try to append, and ends the backoff of the batches if that is due.
- * Otherwise returns when to check again, in monotonic nanoseconds. turn_update() wakes the sender
- * earlier if the writer's turn comes.
+ * Returns 0 if the sender may try to append `bytes`, and ends the backoff of the batches if that is
+ * due. Otherwise returns when to check again, in monotonic nanoseconds. turn_update() wakes the
+ * sender earlier if the writer's turn comes.
  */
-int64_t turn_await(struct partition_writer *writer);
+int64_t turn_await(struct partition_writer *writer, size_t bytes);
 
 /** Records that a batch has found no space. A wait that has already begun continues. */
 void turn_begin_wait(struct partition_writer *writer);
