@@ -11,6 +11,7 @@
 #include "partition/log_cache.h"
 #include "partition/topic_stats.h"
 #include "protocol/messages.h"
+#include "record/batch_age.h"
 #include "share/stats.h"
 
 #include <stdlib.h>
@@ -123,7 +124,7 @@ share_describe_log(const struct share_deps *deps, const struct share_key *key, i
         struct log_slice slice;
         int rc = share_read(deps, key, log->log, &options, 1, &slice);
         log_slice_release(&slice);
-        response->timestamp = batch_first_timestamp(&last);
+        response->timestamp = batch_estimate_timestamp(&last, offset);
         options.offset = batch_next_offset(&last);
         if (rc < 0 || last.count > 0)
             return;

@@ -294,6 +294,7 @@ DRY_RUNS = {  # an earlier command, the definitions, and the exit status
     "declared memory": ("topic create q --memory 1m", "[queue q]\nmemory.bytes = 1m", 0),
     "a plain topic q.dead": ("topic create q.dead", "[queue q]", 1),
     "colliding names": ("", "[topic a.b]\n[topic a_b]", 1),
+    "colliding dead letters": ("", "[topic t]\n[topic q_dead]\n[queue q]\ntopic = t", 1),
     "a group's similar name": ("", "[topic a.b]\n[group a_b]\nmembers = user:1", 0),
 }
 

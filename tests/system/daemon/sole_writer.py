@@ -126,25 +126,22 @@ def test_one_message_of_root(bus, direct):
 
 @pytest.mark.parametrize("direct", ["auto", "require"])
 def test_several_messages_of_root(bus, direct):
-    """A writer with direct={direct} loses no send to root's messages, and is direct again."""
+    """A writer with direct={direct} stays direct through a few messages of root."""
     define(bus, topic())
-    settings = {"direct": direct, "metadata.max.age.ms": 3600000}
-    sensor, root = Program(bus, SENSOR, settings=settings), Program(bus, 0)
-    for _ in range(3):
-        sensor.send("sensor")
+    sensor, root = Program(bus, SENSOR, settings={"direct": direct}), Program(bus, 0)
+    sensor.send("sensor")
+    for _ in range(8):
         root.send("test")
-
-    def is_direct():
         sensor.send("sensor")
-        return sensor.path() == "direct"
-
-    harness.until(is_direct, "the direct path")
+        assert sensor.path() == "direct"
 
 
 def test_users_take_turns(bus):
-    """Two users who take turns do not cause a generation for each record."""
+    """Two users who take turns do not cause a generation for each record.
+
+    Once the other one has stopped, the writer does not wait for metadata.max.age.ms."""
     define(bus, topic())
-    sensor, root = Program(bus, SENSOR), Program(bus, 0)
+    sensor, root = Program(bus, SENSOR, settings={"metadata.max.age.ms": 3600000}), Program(bus, 0)
     sensor.send("first")
 
     def take_turns():
@@ -154,6 +151,12 @@ def test_users_take_turns(bus):
 
     harness.until(take_turns, "the pause")
     assert "has had another writer" in sensor.run("p.path('t', 0).reason")
+
+    def is_direct():
+        sensor.send("sensor")
+        return sensor.path() == "direct"
+
+    harness.until(is_direct, "the end of the pause")
 
 
 def test_replaced_writer(bus):

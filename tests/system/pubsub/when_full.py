@@ -100,7 +100,7 @@ def test_member_that_is_stopped(bus):
 EXCESSIVE = {
     "a long pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(400)))",
     "a huge pattern": "s = Subscriber('^ne|' + '|'.join(f'^machine-{n}' for n in range(4000)))",
-    "too many patterns": "s = Subscriber(*(f'^m{n:0509}' for n in range(8))); s.subscribe('^(ne|xyz)')",
+    "more patterns": "s = Subscriber(*(f'^m{n:0509}' for n in range(8))); s.subscribe('^(ne|xyz)')",
     "a 1025th name": "s = Subscriber(*(f'm{n}' for n in range(1024))); s.subscribe('news')",
 }
 

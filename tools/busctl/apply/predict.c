@@ -7,7 +7,9 @@
 #include "busctl/apply/correct.h"
 #include "busctl/apply/files.h"
 #include "busctl/apply/run.h"
+#include "text/service_topic.h"
 
+#include <stdio.h>
 #include <string.h>
 
 /** Returns true if two names differ, but only in '.' and '_'. */
@@ -20,21 +22,48 @@ names_collide(const char *a, const char *b)
     return !a[i] && !b[i] && strcmp(a, b) != 0;
 }
 
-int
-predict_name_collision(const struct apply_run *run)
+enum { SECTION_TOPICS = 2, NAME_BYTES = 300 };
+
+/** Gets the names of the topics that a section creates. An unused entry is empty. */
+static void
+get_topics(const struct section *section, char names[SECTION_TOPICS][NAME_BYTES])
 {
-    const char *name = run->definition->section->name;
-    for (size_t i = 0; i < run->files->count; i++) {
-        const struct section_list *sections = &run->files->items[i].sections;
-        for (size_t k = 0; k < sections->count; k++)
-            if (section_has_topic(&sections->items[k]) &&
-                names_collide(name, sections->items[k].name))
+    snprintf(names[0], NAME_BYTES, "%s", section_has_topic(section) ? section->name : "");
+
+    names[1][0] = '\0';
+    if (strcmp(section->kind, "queue") == 0)
+        snprintf(names[1], NAME_BYTES, "%s.dead", section->name);
+    else if (strcmp(section->kind, "service") == 0)
+        snprintf(names[1], NAME_BYTES, "%s" REPLIES_SUFFIX, section->name);
+}
+
+static int
+check_pair(const struct section *a, const struct section *b)
+{
+    char of_a[SECTION_TOPICS][NAME_BYTES], of_b[SECTION_TOPICS][NAME_BYTES];
+    get_topics(a, of_a);
+    get_topics(b, of_b);
+
+    for (int i = 0; i < SECTION_TOPICS; i++)
+        for (int k = 0; k < SECTION_TOPICS; k++)
+            if (names_collide(of_a[i], of_b[k]))
                 return err_set(BUS_ERR_INVALID_TOPIC_EXCEPTION,
                     "the topics %s and %s collide, because their names differ only in '.' and '_': "
                     "choose another name",
-                    name, sections->items[k].name);
-    }
+                    of_a[i], of_b[k]);
     return 0;
+}
+
+int
+predict_name_collision(const struct apply_run *run)
+{
+    int rc = 0;
+    for (size_t i = 0; i < run->files->count; i++) {
+        const struct section_list *sections = &run->files->items[i].sections;
+        for (size_t k = 0; rc == 0 && k < sections->count; k++)
+            rc = check_pair(run->definition->section, &sections->items[k]);
+    }
+    return rc;
 }
 
 int

@@ -8,7 +8,7 @@
 struct apply_run;
 struct section;
 
-/** Fails if busd would take the name of the current section's topic for that of another one. */
+/** Fails if busd would take a topic of the current section for that of another one. */
 [[nodiscard]] int predict_name_collision(const struct apply_run *run);
 
 /** Fails if the topic that `section` would create is compacted, and so unfit for jobs. Blocks. */

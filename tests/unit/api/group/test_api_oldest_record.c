@@ -56,12 +56,16 @@ test_reads_only_the_header(void)
     CU_ASSERT_TRUE(oldest_record_read(f.api, topic, 0, 100, &record));
     CU_ASSERT_EQUAL(record.offset, 100);
     CU_ASSERT_EQUAL(record.timestamp_ms, f.wall_ms - 1000);
+    for (int64_t delta = 33; delta < 100; delta += 33) {
+        CU_ASSERT_TRUE(oldest_record_read(f.api, topic, 0, 100 + delta, &record));
+        CU_ASSERT_EQUAL(record.timestamp_ms, f.wall_ms - 1000 + delta);
+    }
     CU_ASSERT_EQUAL(segment->verified.ranges[0].to, 0);
     api_fixture_fini(&f);
 }
 
 static const struct unit_case cases[] = {
-    {"has the first timestamp of its batch, which is not verified", test_reads_only_the_header},
+    {"takes its timestamp from a header, which is not verified", test_reads_only_the_header},
     {"is unknown at once for a missing partition, or one without a leader",
         test_no_leader_to_query},
     {nullptr, nullptr},
