@@ -34,7 +34,7 @@ import harness  # noqa: E402
 import post_mortem  # noqa: E402
 
 # These variables of the tests do not affect what a case does.
-RUNNER_VARIABLES = "SHMBUS_CHECK", "SHMBUS_JOBS", "SHMBUS_TEST_LIMIT_S"
+RUNNER_VARIABLES = "SHMBUS_CACHE", "SHMBUS_CHECK", "SHMBUS_JOBS", "SHMBUS_TEST_LIMIT_S"
 
 
 @pytest.fixture
