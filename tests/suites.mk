@@ -4,7 +4,7 @@
 
 # ---- the quick tests ----------------------------------------------------------------------------
 
-# `make check-quick` covers each subject once, in about two minutes, and needs no root. The longest
+# `make check-quick` covers each subject once, in about four minutes, and needs no root. The longest
 # tests come first.
 QUICK_TESTS = \
 	tests/unit/unit \
@@ -139,7 +139,7 @@ SELECT_TESTS = $(BASH) $(srcdir)/tests/lib/select.sh '$(TESTS)' '$(SLOW_TESTS) $
 check-all:
 	exec $(MAKE) $(AM_MAKEFLAGS) check TESTS="$$($(SELECT_TESTS) '')"
 
-# These tests spend much of their time waiting, so CI runs the linters beside them.
+# CI runs the linters beside these tests, which leave a core idle at times.
 check-suites:
 	exec $(MAKE) $(AM_MAKEFLAGS) check \
 		TESTS="$(BESIDE_SUITES) $$($(SELECT_TESTS) '$(QUICK_TESTS) $(SLOW_TESTS)')"
