@@ -98,6 +98,19 @@ class ScheduleTest(BusTest):
                 schedule(self.topic, "newer", at=FAR)
         producer.flush()
 
+    def test_a_later_topic_that_was_closed_with_work_left_is_created_again(self):
+        later = f"{self.topic}.later"
+        producer = self.producer({"acks": "all", "transactional.id": self.topic})
+        producer.begin_transaction()  # which keeps libbus from freeing the closed topic
+        producer.schedule(self.topic, "old", at=FAR)
+        producer.flush()
+        producer.close_topic(later)
+        self.admin.delete_topic(later)
+
+        producer.partitions(later)
+        self.assertIn(later, self.admin.list_topics())
+        producer.abort_transaction()
+
     def test_the_key_of_a_job_is_a_valid_id(self):
         self.admin.ensure_queue(self.topic)
         producer = self.producer({"acks": "all"})
